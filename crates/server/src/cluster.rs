@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 
 pub use crate::config::cluster::DATABASE;
 use crate::{
-    Error,
+    Error, cluster_address,
     config::{Config, ConfigError, cluster::database_url},
     listener_security::Secured,
 };
@@ -98,6 +98,10 @@ pub(crate) async fn open(
         reader.expect_one_primary().await?;
         options.segment_bytes = SEGMENT_BYTES_WITHOUT_BUCKET;
     }
+    if config.settings.cluster.checks_address && !config.advertise.is_empty() {
+        let others = connected_brokers(&reader).await;
+        options.is_unreachable = !cluster_address::failing(&options.node.endpoints, &others).await.is_empty();
+    }
     let objects_of = |database: &Postgres| bucket.clone().unwrap_or_else(|| Arc::new(database.blobs()));
     let heartbeats = RuntimeThread::start("heartbeats").map_err(Error::System)?;
     let for_heartbeats = heartbeats.handle().clone();
@@ -161,21 +165,27 @@ fn options(config: &Config, node: Node) -> Options {
         memory_bytes: settings.memory.arena,
         upload_interval: settings.cluster.upload_interval,
         inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
+        balances: settings.cluster.balances,
         balance_interval: settings.cluster.balance_interval,
         retention_interval: settings.retention_check_interval,
         // The stored settings may keep objects and producers for longer than the configured ones.
         deletion_delay: Duration::MAX,
         producer_expiration: Duration::MAX,
         workers: settings.memory.workers,
+        takeover_code: settings.cluster.takeover_code.clone(),
         ..Options::new(node)
     }
 }
 
-/// The lowest id from this one on that no connected broker has. Joining reports any error of the database.
+/// The lowest id from this one on that no connected broker has.
 async fn free_node_id(database: &Postgres, lowest: i32) -> i32 {
+    let brokers = connected_brokers(database).await;
+    (lowest..i32::MAX).find(|id| brokers.iter().all(|node| node.id != *id)).unwrap_or(lowest)
+}
+
+/// Empty after an error of the database, which joining reports.
+async fn connected_brokers(database: &Postgres) -> Vec<Node> {
     let roster = async { database.connect(IncarnationId(0)).await?.roster().await };
     let brokers = roster.await.map(|roster| roster.brokers).unwrap_or_default();
-    (lowest..i32::MAX)
-        .find(|id| !brokers.iter().any(|row| row.node.id == *id && row.is_connected))
-        .unwrap_or(lowest)
+    brokers.into_iter().filter(|row| row.is_connected).map(|row| row.node).collect()
 }

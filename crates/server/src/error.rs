@@ -169,7 +169,9 @@ fn data_advice(error: &io::Error) -> &'static str {
 fn join_advice(error: &JoinError) -> &'static str {
     match error {
         JoinError::Database(lost)
-            if ["pooler", "former primary", "a backup", "is full"].iter().any(|it| lost.0.contains(it)) =>
+            if ["pooler", "former primary", "a backup", "is full", "search_path"]
+                .iter()
+                .any(|it| lost.0.contains(it)) =>
         {
             ""
         }

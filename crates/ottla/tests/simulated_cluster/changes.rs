@@ -9,11 +9,15 @@ use ottla_engine::{
 };
 use ottla_protocol::{
     ErrorCode,
-    messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+    messages::{
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
+        produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+    },
 };
 use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
-use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, SettingsOwner, TopicStore};
+use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, SettingsOwner, Shard, TopicStore};
 use ottla_testing_internal::schemas::{IDS, ORDER, OTHER, VALID};
 use serde_json::json;
 
@@ -76,6 +80,53 @@ fn removing_a_user_ends_its_connections_to_other_brokers() {
             .unwrap();
         until(|| alice.is_revoked());
         assert!(!bob.is_revoked());
+    });
+}
+
+#[test]
+fn a_lagging_broker_loses_no_offset_of_a_topic_that_was_created_again() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [one, other] = &site.start();
+        let (slow, quick) =
+            if one.cluster().epoch(Shard::of_name("g")).is_some() { (one, other) } else { (other, one) };
+        let commit = |name: &'static str| {
+            let partitions = vec![OffsetCommitRequestPartition { committed_offset: 7, ..Default::default() }];
+            let topics =
+                vec![OffsetCommitRequestTopic { name: name.into(), partitions, ..Default::default() }];
+            let request = OffsetCommitRequest {
+                group_id: "g".into(),
+                generation_id_or_member_epoch: -1,
+                topics,
+                ..Default::default()
+            };
+            slow.kafka.client().call(8, &request).topics[0].partitions[0].error_code
+        };
+        let fetch = || {
+            let topic = OffsetFetchRequestTopic {
+                name: "a".into(),
+                partition_indexes: vec![0],
+                ..Default::default()
+            };
+            slow.kafka.client().call(
+                7,
+                &OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() },
+            )
+        };
+        let controller = quick.kafka.broker().controller();
+        let create = |name| site.runtime.block_on(controller.get_or_create(name)).unwrap();
+        let [old, _] = ["a", "b"].map(create);
+        until(|| commit("b") == ErrorCode::NONE);
+
+        let lag = slow.lag();
+        site.runtime.block_on(controller.delete(old.id)).unwrap();
+        create("a");
+        assert_eq!([commit("a"), fetch().error_code], [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS; 2]);
+        assert_eq!(commit("b"), ErrorCode::NONE);
+
+        drop(lag);
+        until(|| commit("a") == ErrorCode::NONE);
+        assert_eq!(fetch().topics[0].partitions[0].committed_offset, 7);
     });
 }
 

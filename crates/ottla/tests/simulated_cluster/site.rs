@@ -58,9 +58,7 @@ impl Site {
 
     /// Makes a broker join again. It cannot read the topics and permissions until the result is dropped.
     pub fn rejoin_slowly(&self, member: &Member) -> Runtime {
-        // Changes of topics take turns, and nothing runs this one.
-        let idle = new_runtime();
-        drop(idle.block_on(member.kafka.broker().controller().begin_creating(Vec::new())));
+        let idle = member.lag();
         let incarnation = member.cluster().view().versions.incarnation;
         self.cluster.fail_over();
         until(|| member.cluster().view().versions.incarnation != incarnation);
@@ -72,6 +70,14 @@ impl Site {
 impl Member {
     pub fn cluster(&self) -> &dyn Cluster {
         self.kafka.broker().ownership().peers()
+    }
+
+    /// Keeps the broker from adopting changes until the result is dropped.
+    pub fn lag(&self) -> Runtime {
+        // Changes of topics take turns, and nothing runs this one.
+        let idle = new_runtime();
+        drop(idle.block_on(self.kafka.broker().controller().begin_creating(Vec::new())));
+        idle
     }
 
     pub fn shards(&self) -> usize {

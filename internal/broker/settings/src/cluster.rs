@@ -7,12 +7,18 @@ use crate::{value::Values, zone_networks::ZoneNetworks};
 /// `broker.rack`, and the settings that begin with `cluster.`, except the secret `cluster.database`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterSettings {
+    /// `cluster.address.check.enable`.
+    pub checks_address: bool,
+    /// `cluster.balance.enable`.
+    pub balances: bool,
     /// `cluster.balance.interval.ms`.
     pub balance_interval: Duration,
     /// `cluster.bucket`.
     pub bucket: Option<String>,
     /// `cluster.bucket.instance.role`.
     pub uses_instance_role: bool,
+    /// `cluster.bucket.takeover`.
+    pub takeover_code: Option<String>,
     /// `broker.rack`.
     pub zone: Option<String>,
     /// `cluster.zone.client.ids`.
@@ -35,9 +41,12 @@ impl ClusterSettings {
     pub(crate) fn of(values: &impl Values) -> Self {
         let text = |name| values.value(name).map(|value| value.to_string()).filter(|text| !text.is_empty());
         Self {
+            checks_address: values.boolean("cluster.address.check.enable"),
+            balances: values.boolean("cluster.balance.enable"),
             balance_interval: Duration::from_millis(values.number("cluster.balance.interval.ms")),
             bucket: text("cluster.bucket"),
             uses_instance_role: values.boolean("cluster.bucket.instance.role"),
+            takeover_code: text("cluster.bucket.takeover"),
             zone: text("broker.rack"),
             reads_zones_in_client_ids: values.boolean("cluster.zone.client.ids"),
             zone_networks: text("cluster.zone.networks")

@@ -83,7 +83,7 @@ pub(crate) fn append(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         AppendError::StaleProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
-        AppendError::DiskFull | AppendError::Unavailable | AppendError::Failed(_) => {
+        AppendError::DiskFull | AppendError::ReadOnly | AppendError::Unavailable | AppendError::Failed(_) => {
             ErrorCode::KAFKA_STORAGE_ERROR
         }
         AppendError::NotLeader | AppendError::Moved => ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -199,7 +199,7 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
         GroupError::NotFound | GroupError::OtherKind => ErrorCode::GROUP_ID_NOT_FOUND,
         GroupError::NoMemory => ErrorCode::GROUP_MAX_SIZE_REACHED,
         // Clients retry after a short wait, without looking for another coordinator.
-        GroupError::Busy => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        GroupError::Busy | GroupError::TopicReplaced => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         GroupError::Unreadable(_) | GroupError::Store(StateStoreError::Refused(_)) => {
             ErrorCode::UNKNOWN_SERVER_ERROR
         }

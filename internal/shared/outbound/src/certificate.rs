@@ -106,9 +106,13 @@ impl<'a> Certificate<'a> {
 
     /// The most specific CN of the subject, which is the one that Java compares with the host.
     pub(crate) fn common_name(&self) -> Option<&'a [u8]> {
+        self.common_names()?.pop()
+    }
+
+    pub(crate) fn common_names(&self) -> Option<Vec<&'a [u8]>> {
         let attributes = children(self.subject())?.into_iter().filter_map(children).flatten();
-        let mut names = attributes.filter_map(children).filter(|it| it.first() == Some(&COMMON_NAME));
-        content(names.next_back()?.get(1)?)
+        let names = attributes.filter_map(children).filter(|it| it.first() == Some(&COMMON_NAME));
+        names.map(|it| content(it.get(1)?)).collect()
     }
 
     pub(crate) fn has_alternative_names(&self) -> bool {

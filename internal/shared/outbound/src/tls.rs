@@ -5,7 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::aws_lc_rs};
+use rustls::{
+    ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::aws_lc_rs, pki_types::CertificateDer,
+};
 use thiserror::Error;
 
 use crate::{
@@ -35,13 +37,23 @@ pub fn trusted_with_password(
     file: Option<&Path>,
     password: Option<&str>,
 ) -> Result<RootCertStore, TrustError> {
-    let fault = |error| file.map_or(TrustError::System, |file| TrustError::File(file.into(), error));
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match file {
+    roots.add_parsable_certificates(trusted_certificates(file, password)?);
+    Ok(roots)
+}
+
+/// The same as whole certificates, for a [`ServerVerifier`](crate::ServerVerifier).
+pub fn trusted_certificates(
+    file: Option<&Path>,
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+    let fault = |error| file.map_or(TrustError::System, |file| TrustError::File(file.into(), error));
+    let mut all = match file {
         Some(file) => Keystore::read(file).and_then(|it| it.intact_trusted(password)).map_err(fault)?,
         None => rustls_native_certs::load_native_certs().certs,
-    });
-    if roots.is_empty() { Err(fault(PemError::NoCertificate.into())) } else { Ok(roots) }
+    };
+    all.retain(|it| webpki::anchor_from_trusted_cert(it).is_ok());
+    if all.is_empty() { Err(fault(PemError::NoCertificate.into())) } else { Ok(all) }
 }
 
 /// The configuration of a client that trusts these authorities, and has no certificate.

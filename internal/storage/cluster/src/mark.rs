@@ -57,8 +57,14 @@ impl Mark {
     }
 
     /// The incarnation and the number of its commit. Unreadable bytes count as the commit of an unknown incarnation.
-    fn commit(&self) -> Option<(IncarnationId, i64)> {
+    pub(crate) fn commit(&self) -> Option<(IncarnationId, i64)> {
         self.0.as_ref().map(|revision| parse(&revision.bytes).unwrap_or((IncarnationId(-1), i64::MAX)))
+    }
+
+    /// The code with which the operator permits a takeover. The takeover changes the mark, so a forgotten code permits no other.
+    pub(crate) fn takeover_code(&self) -> String {
+        self.commit()
+            .map_or("none".into(), |(incarnation, number)| format!("{:016x}-{number}", incarnation.0))
     }
 
     /// Whether a broker has written it.
@@ -118,7 +124,7 @@ impl Mark {
 }
 
 /// Reads the mark, and ends the incarnation if its database lacks it. `None` if no bucket answers.
-async fn read_own(shared: &Shared, incarnation: &Incarnation) -> Result<Option<Mark>, Lost> {
+pub(crate) async fn read_own(shared: &Shared, incarnation: &Incarnation) -> Result<Option<Mark>, Lost> {
     if shared.bucket.is_database() {
         return Ok(None);
     }
@@ -129,6 +135,11 @@ async fn read_own(shared: &Shared, incarnation: &Incarnation) -> Result<Option<M
     }
 }
 
+/// Operators make a database read-only before they switch to a copy. An empty commit would make that copy look outdated.
+fn may_commit(shared: &Shared) -> bool {
+    !shared.environment.database.is_read_only()
+}
+
 /// Whether the bucket confirms that it belongs to this incarnation's database.
 pub(crate) async fn is_confirmed(shared: &Shared, incarnation: &Incarnation) -> Result<bool, Lost> {
     Ok(shared.bucket.is_database() || read_own(shared, incarnation).await?.is_some_and(|mark| mark.exists()))
@@ -136,7 +147,7 @@ pub(crate) async fn is_confirmed(shared: &Shared, incarnation: &Incarnation) -> 
 
 /// Renews the mark for the last time. A later start then recognises each copy that was made while this broker ran.
 pub(crate) async fn leave(shared: &Shared, incarnation: &Incarnation) -> Result<(), Lost> {
-    match read_own(shared, incarnation).await? {
+    match read_own(shared, incarnation).await?.filter(|_| may_commit(shared)) {
         Some(mark) => mark.renew(&shared.bucket, incarnation).await.map(drop),
         None => Ok(()),
     }
@@ -148,10 +159,12 @@ pub(crate) async fn keep(shared: &Shared, incarnation: &Incarnation) -> Result<I
     loop {
         sleep_until(due).await;
         due = Instant::now() + INTERVAL;
-        if shared.bucket.is_database() {
+        if shared.bucket.is_database() && may_commit(shared) {
             incarnation.commit(&[]).await?;
         }
-        let Some(mark) = read_own(shared, incarnation).await? else { continue };
+        let Some(mark) = read_own(shared, incarnation).await?.filter(|_| may_commit(shared)) else {
+            continue;
+        };
         unchanged = if mark.commit() == last { unchanged + 1 } else { 0 };
         last = mark.commit();
         let is_own = last.is_some_and(|(writer, _)| writer == incarnation.id);

@@ -55,12 +55,18 @@ pub struct Options {
     pub merge_objects: usize,
     /// How long an object stays in the bucket after the last row has stopped naming it, until the engine sets its own value.
     pub deletion_delay: Duration,
+    /// The first value of [`Cluster::is_unreachable`](ottla_storage::Cluster::is_unreachable).
+    pub is_unreachable: bool,
+    /// Whether shards also move while the brokers stay the same.
+    pub balances: bool,
     /// How often the traffic is measured, and the balance is checked.
     pub balance_interval: Duration,
     /// How often old records are deleted.
     pub retention_interval: Duration,
     /// The initial expiration of idle producers. The first shards load before the engine sets its own value.
     pub producer_expiration: Duration,
+    /// The operator's permission to take the bucket from another copy of the database.
+    pub takeover_code: Option<String>,
 }
 
 impl Options {
@@ -74,9 +80,12 @@ impl Options {
             segment_bytes: 32 * MIB,
             merge_objects: 64,
             deletion_delay: Duration::from_secs(48 * 3600),
+            is_unreachable: false,
+            balances: true,
             balance_interval: Duration::from_secs(60),
             retention_interval: Duration::from_secs(300),
             workers: WorkerLimits::default(),
+            takeover_code: None,
             producer_expiration: Duration::from_secs(24 * 3600),
         }
     }

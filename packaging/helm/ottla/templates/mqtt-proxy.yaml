@@ -8,6 +8,8 @@ global
 
 resolvers kubernetes
   parse-resolv-conf
+  accepted_payload_size 8192
+  hold obsolete 30s
 
 defaults
   timeout connect 5s
@@ -30,9 +32,8 @@ listen mqtt
   option httpchk GET /readyz/mqtt
   timeout check 3s
   default-server check port 9080 inter 1s rise 1 fall 2 on-marked-down shutdown-sessions resolvers kubernetes init-addr none
-  {{- range include "ottla.brokers" . | int | until }}
-  server broker-{{ . }} {{ include "ottla.name" $ }}-{{ . }}.{{ include "ottla.podDomain" $ }}.{{ $.Values.clusterDomain }}:{{ include "ottla.mqttPort" $ }}
-  {{- end }}
+  # DNS lists the brokers, so scaling does not change this file. A change replaces the proxies, which disconnects all devices.
+  server-template broker- {{ gt (include "ottla.brokers" . | int) 100 | ternary 2000 200 }} {{ include "ottla.podDomain" . }}.{{ .Values.clusterDomain }}:{{ include "ottla.mqttPort" . }}
 {{- end -}}
 
 {{- if and .Values.mqtt.enabled .Values.cluster.enabled }}

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_lean::boxed;
+use ottla_records::TopicId;
 use ottla_storage::{StateStoreError, TopicRow, TopicState};
 use tokio::time::timeout;
 
@@ -35,6 +36,18 @@ impl Controller {
     #[boxed]
     async fn catch_up_briefly(self: &Arc<Self>) {
         let _ = timeout(NEW_TOPICS_WAIT_MAX, self.catch_up()).await;
+    }
+
+    /// The known topics whose names now belong to other topics, because this broker has not caught up. It waits for no other change.
+    #[boxed]
+    pub(crate) async fn replaced_topics(&self) -> Result<Vec<TopicId>, StateStoreError> {
+        let seen = self.env.ownership.followed.lock().topics;
+        if self.env.ownership.peers().versions().await?.topics == seen {
+            return Ok(Vec::new());
+        }
+        let (rows, known) = (self.env.storage.topics().changed_since(seen).await?, self.catalog.topics());
+        let live = rows.iter().filter(|row| row.state == TopicState::Live);
+        Ok(live.filter_map(|row| known.named(&row.name).map(|it| it.id).filter(|id| *id != row.id)).collect())
     }
 
     /// Adopts all changes that other brokers have completed before this call.

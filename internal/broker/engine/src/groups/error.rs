@@ -36,6 +36,8 @@ pub enum GroupError {
     /// Groups need more memory, which will be free shortly. The same request will then succeed.
     #[error("memory for groups is temporarily short; try again")]
     Busy,
+    #[error("a topic was deleted or created again, and this broker is still catching up; try again")]
+    TopicReplaced,
     #[error(transparent)]
     Unreadable(#[from] UnreadableGroup),
     /// The store failed. Nothing has changed.

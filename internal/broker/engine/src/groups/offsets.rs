@@ -2,6 +2,7 @@
 
 use ottla_coordinator::{classic, consumer::Topics as _};
 use ottla_lean::boxed;
+use ottla_records::TopicId;
 use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
 
 use super::{
@@ -34,6 +35,7 @@ impl Groups {
         mut offsets: Vec<OffsetRow>,
         store: impl FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F + Send + 'static,
     ) -> Result<F, GroupError> {
+        self.check_topics(group, &offsets, |row| row.key.topic).await?;
         self.run_short(group, move |group, parts| {
             if group.is_blank() && claim.epoch >= 0 {
                 return Err(GroupError::NotFound);
@@ -66,6 +68,7 @@ impl Groups {
         keys: Vec<OffsetKey>,
     ) -> Result<Vec<OffsetRow>, GroupError> {
         self.may_fetch_offsets(group, claim).await?;
+        self.check_topics(group, &keys, |key| key.topic).await?;
         Ok(self.store().read_offsets(group, keys).await?)
     }
 
@@ -80,6 +83,28 @@ impl Groups {
     ) -> Result<OffsetPage, GroupError> {
         self.may_fetch_offsets(group, claim).await?;
         Ok(self.store().read_offset_page(group, from, max).await?)
+    }
+
+    /// Fails if one of these topics has lost its name to a new topic. The client means the new one, so a commit would be lost, and
+    /// a fetch would miss its offset.
+    async fn check_topics<T>(
+        &self,
+        group: &str,
+        items: &[T],
+        topic: fn(&T) -> TopicId,
+    ) -> Result<(), GroupError> {
+        let parts = self.parts();
+        if !parts.env.ownership.may_lag() || items.is_empty() {
+            return Ok(());
+        }
+        if !parts.env.ownership.coordinates(group) {
+            return Err(GroupError::Moved);
+        }
+        // The broker may catch up meanwhile, so it reads its topics afterwards.
+        let (replaced, known) = (parts.controller.replaced_topics().await?, parts.catalog.topics());
+        let is_stale =
+            items.iter().map(topic).any(|id| replaced.contains(&id) || known.with_id(id).is_none());
+        if is_stale { Err(GroupError::TopicReplaced) } else { Ok(()) }
     }
 
     async fn may_fetch_offsets(&self, group: &str, claim: Option<FetchClaim>) -> Result<(), GroupError> {
@@ -97,6 +122,7 @@ impl Groups {
     #[boxed]
     pub async fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Result<Vec<bool>, GroupError> {
         self.check_exists(group).await?;
+        self.check_topics(group, &keys, |key| key.topic).await?;
         let begun = self.run(group, move |group, step| {
             // Only the subscriptions of consumers and of streams groups can be read.
             if group.has_members()

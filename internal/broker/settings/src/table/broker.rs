@@ -545,6 +545,10 @@ pub static BROKER: &[Setting] = &[
         "Confirms the broker's clock after [a jump](../run/clock.md). Set it to the present time, in seconds since 1970. \
          It acts only if the broker's clock is within five minutes of it, so an old value does no harm.",
     ),
+    broker("cluster.address.check.enable", Kind::Boolean, "true")
+        .doc("Whether a starting broker takes partitions only when its [advertised address works](../run/balance.md#new-brokers)."),
+    broker("cluster.balance.enable", Kind::Boolean, "true")
+        .doc("With `false`, partitions [move](../run/balance.md#turn-balancing-off) only when a broker starts or stops. Give all brokers the same value."),
     broker("cluster.balance.interval.ms", Kind::Int, "60000").valid(Valid::AtLeast(100)).doc(
         "How often brokers measure their traffic and check the [balance](../run/balance.md). Give all brokers the same value.",
     ),
@@ -552,6 +556,8 @@ pub static BROKER: &[Setting] = &[
         .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`, `gs://…` or `az://…`. `--bucket` sets it too. Without it, the database keeps the records, and [three defaults differ](../run/postgres-alone.md#settings)."),
     broker("cluster.bucket.instance.role", Kind::Boolean, "false")
         .doc("Whether the broker gets its credentials for the bucket from the metadata service of its machine in AWS, Google Cloud or Azure."),
+    Setting::new("cluster.bucket.takeover", Kind::String, None)
+        .doc("The code with which a broker on a [restored or moved database](../run/cluster.md#back-up-and-restore) takes over the bucket. A refused broker prints it. Each code works once."),
     Setting::new("cluster.database", Kind::Password, None).doc(
         "The database of a [cluster](../run/cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
          data directory. `--cluster` sets it too.",

@@ -1,4 +1,4 @@
-//! Verifies the certificates of Kafka's brokers and clients. webpki checks the chain, the signatures, the dates and the name.
+//! Verifies the certificates of Kafka's brokers and clients, and of Postgres. webpki checks the chain, the signatures, the dates and the name.
 //!
 //! Like Java and OpenSSL, and unlike webpki alone, these verifiers:
 //! - accept a peer's certificate of version 1 (see `restated`);
@@ -29,11 +29,13 @@ use crate::certificate::{Certificate, algorithms, linked};
 const SERVER_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
 
-/// Verifies the brokers that a command connects to.
+/// Verifies the brokers that a command connects to, or a database.
 #[derive(Debug)]
 pub struct ServerVerifier {
     trust: Trust,
     checks_name: bool,
+    /// Java compares the host with the last CN, and libpq with the first.
+    refuses_several_common_names: bool,
 }
 
 /// Verifies the clients of a listener.
@@ -51,7 +53,17 @@ pub struct ClientVerifier {
 impl ServerVerifier {
     /// Skips unusable certificates. `checks_name` is false only if the user has turned that check off.
     pub fn new(trusted: Vec<CertificateDer<'static>>, checks_name: bool) -> Self {
-        Self { trust: Trust::new(trusted), checks_name }
+        Self { trust: Trust::new(trusted), checks_name, refuses_several_common_names: false }
+    }
+
+    /// The same with the stricter rules of libpq: a trusted certificate counts only while it is valid, and a server's own one only
+    /// if it is self-signed.
+    pub fn for_postgres(mut trusted: Vec<CertificateDer<'static>>, checks_name: bool) -> Self {
+        let now = UnixTime::now();
+        let counts =
+            |it: Certificate<'_>| (it.is_self_issued() || it.is_authority()) && check_dates(&it, now).is_ok();
+        trusted.retain(|it| Certificate::parse(it).is_some_and(counts));
+        Self { refuses_several_common_names: checks_name, ..Self::new(trusted, checks_name) }
     }
 }
 
@@ -199,6 +211,12 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.trust.verify(certificate, issuers, Peer::Server(self.checks_name.then_some(name)), now)?;
+        let is_ambiguous = |it: Certificate<'_>| {
+            !it.has_alternative_names() && it.common_names().is_some_and(|it| it.len() > 1)
+        };
+        if self.refuses_several_common_names && Certificate::parse(certificate).is_some_and(is_ambiguous) {
+            return Err(CertificateError::NotValidForName.into());
+        }
         Ok(ServerCertVerified::assertion())
     }
 

@@ -41,6 +41,12 @@ pub enum JoinError {
          Stop the brokers of one copy. To test a backup, give it a copy of the bucket"
     )]
     OtherCopy,
+    /// No broker uses the bucket, but the database may be a copy.
+    #[error(
+        "this database may be a copy: {why}. Its brokers would lock the original's brokers out, and later delete their records. \
+         If it replaces the original, or if the bucket is a copy too, start a broker with --set cluster.bucket.takeover={code}"
+    )]
+    NeedsPermission { why: String, code: String },
     #[error("a running broker has the node id {0}; give each broker its own with --node-id")]
     NodeId(i32),
     /// The database has lost rows.

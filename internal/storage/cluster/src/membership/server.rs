@@ -4,7 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
-use super::{JoinError, Previous, restore::may_be_backup, token::check_bucket};
+use super::{
+    JoinError, Previous,
+    owner::{self, Note, objection},
+    restore::may_be_backup,
+    token::check_bucket,
+};
 use crate::{
     mark::{INTERVAL, Mark, Standing},
     meta::{Lost, Meta},
@@ -87,8 +92,9 @@ pub(super) async fn choose(
         Some(_) if shared.bucket.is_failing() => None,
         Some(_) => timeout(BUCKET_MAX, Mark::read(&shared.bucket, 2)).await.ok().and_then(Result::ok),
     };
-    let mut has_changed = false;
+    let mut changes = 0;
     loop {
+        let has_changed = changes > 0;
         let found = find(shared, id, mark.as_ref(), previous, first).await?;
         let (Found::Current(connected) | Found::Outdated { primary: connected, .. }) = &found;
         if previous.is_none() {
@@ -131,16 +137,36 @@ pub(super) async fn choose(
             Found::Outdated { .. } if has_changed => return Err(JoinError::OtherCopy),
             Found::Outdated { primary, .. } => (primary, true, STILL_IF_OUTDATED),
         };
+        // A running broker follows a failover unasked, unless another copy has been given the bucket.
+        let needs_check = mark.is_some() && (previous.is_none() || is_outdated);
+        // If the database has each new mark, its own brokers are using the bucket. The first change may be a late write.
+        let objection = if needs_check && changes < 2 {
+            objection(shared, &*meta.get(), is_outdated).await?
+        } else {
+            None
+        };
+        let still_for = if objection.is_some() { STILL_IF_OUTDATED } else { still_for };
         if !still_for.is_zero() && !has_changed {
             tracing::info!(
                 "waiting up to {still_for:?}, to see whether brokers of another copy of the database use this bucket"
             );
         }
-        let Some(seen) = &mark else { return Ok(Chosen { meta, mark, is_outdated, must_stop: false }) };
-        match seen.await_change(&shared.bucket, still_for).await? {
-            Some(new) => (mark, has_changed) = (Some(new), true),
-            None => return Ok(Chosen { meta, mark, is_outdated, must_stop: false }),
+        if let Some(seen) = &mark {
+            if let Some(new) = seen.await_change(&shared.bucket, still_for).await? {
+                (mark, changes) = (Some(new), changes + 1);
+                continue;
+            }
+            if let Some(why) = objection {
+                let code = seen.takeover_code();
+                if shared.options.takeover_code.as_ref() != Some(&code) {
+                    return Err(JoinError::NeedsPermission { why, code });
+                }
+                owner::note(shared, &*meta.get(), Note::Takeover).await??;
+            } else if needs_check {
+                owner::note(shared, &*meta.get(), Note::Membership).await??;
+            }
         }
+        return Ok(Chosen { meta, mark, is_outdated, must_stop: false });
     }
 }
 

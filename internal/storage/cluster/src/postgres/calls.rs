@@ -23,6 +23,7 @@ use tokio_postgres::Notification;
 use super::{
     connection::{Connection, column, sql},
     notice::Notice,
+    schema::Schema,
     session::Session,
 };
 use crate::{
@@ -64,7 +65,7 @@ pub(super) struct Calls {
 impl Inbox {
     /// Never waits, because the answers to statements come behind the notifications.
     pub(super) fn add(&self, notification: &Notification) {
-        if notification.channel() == "ottla" {
+        if notification.payload().is_empty() {
             self.hints.notify_one();
         } else if let Some(notice) = Notice::parse(notification.process_id(), notification.payload()) {
             let (notices, memory) = &mut *self.notices.lock();
@@ -92,7 +93,7 @@ impl Inbox {
 }
 
 impl Calls {
-    pub(super) async fn listen(connection: Connection) -> Result<Self, Lost> {
+    pub(super) async fn listen(connection: Connection, schema: &Schema) -> Result<Self, Lost> {
         let own = "SELECT pg_backend_pid(), 'ottla_' || replace(gen_random_uuid()::text, '-', '')";
         let own = connection.client.query_one(own, &[]).await?;
         let (backend, channel): (i32, String) = (own.get(0), own.get(1));
@@ -100,7 +101,7 @@ impl Calls {
         // the planner, but may have many dead rows.
         let setup = format!(
             "SET synchronous_commit = off; SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan;
-             LISTEN ottla; LISTEN {channel}"
+             LISTEN \"{schema}\"; LISTEN {channel}"
         );
         connection.client.batch_execute(&setup).await?;
         Ok(Self {

@@ -32,13 +32,16 @@ impl Postgres {
         incarnation: IncarnationId,
     ) -> Result<Arc<dyn Meta>, ImportError> {
         let session = self.open_first_primary(incarnation).await?;
+        if session.note_read_only().await? {
+            return Err(Lost::only_standbys().into());
+        }
         let (me, node) = (incarnation.0, NODE_ID);
         // The lock makes a joining broker wait until it can see the fact. An incarnation without connections is over.
         let begin = format!(
             "DO $$ DECLARE other int; content text; BEGIN
                  PERFORM {};
                  LOCK TABLE broker IN SHARE ROW EXCLUSIVE MODE;
-                 SELECT node INTO other FROM broker WHERE NOT pg_try_advisory_xact_lock(life) LIMIT 1;
+                 SELECT node INTO other FROM broker WHERE NOT pg_try_advisory_xact_lock(life # current_setting('ottla.locks')::int) LIMIT 1;
                  IF other = {node} THEN
                      RAISE 'another import into this cluster is running' USING ERRCODE = '{REFUSED}';
                  ELSIF other IS NOT NULL THEN

@@ -1,12 +1,16 @@
-//! A cluster's database in Postgres 14 or later. All tables are in the schema `ottla`.
+//! A cluster's database in Postgres 14 or later. All tables are in one schema.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `url`, `password_file` | the connection settings, and TLS |
+//! | `url`, `parameters`, `password_file`, `tls` | the connection settings |
+//! | `search_path`, `schema` | the schema of the tables |
 //! | `connection` | one connection, and the statements for it |
 //! | `session` | the connections of an incarnation |
 //! | `writer` | the ordered, fenced changes of an incarnation |
 //! | `meta` | brokers, shards, logs and objects |
+//! | `commits` | the statement that acknowledges batches |
+//! | `primary` | a primary that is read-only, or lacks its standby |
+//! | `activity` | old snapshots and spare connections, for `ottla doctor` |
 //! | `balance` | the plan, the reports of traffic, and the shards of new logs |
 //! | `calls` | the parcels between brokers |
 //! | `blobs` | the objects of a cluster without a bucket |
@@ -14,21 +18,28 @@
 //! | `import` | the first and the last change of an import |
 //! | `topics`, `groups`, `offsets`, `transactions`, `queues`, `settings`, `security`, `registry` | the stores |
 
+pub(crate) mod activity;
 mod balance;
 mod blobs;
 mod calls;
+mod commits;
 mod connection;
 mod groups;
 pub(crate) mod import;
 mod meta;
 pub(crate) mod notice;
 mod offsets;
+mod parameters;
 pub(crate) mod password_file;
+mod primary;
 mod queues;
 mod registry;
+mod schema;
+mod search_path;
 mod security;
 mod session;
 mod settings;
+mod tls;
 mod topics;
 mod transactions;
 mod turns;
@@ -39,7 +50,7 @@ use std::{
     fmt,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -56,7 +67,7 @@ pub use self::{
     blobs::{Blobs, Move},
     url::PostgresUrlError,
 };
-use self::{connection::Sql, session::Session, url::Target};
+use self::{connection::Sql, schema::Schema, session::Session, url::Target};
 use crate::{
     meta::{Database, Lost, Meta, first_primary},
     objects::IncarnationId,
@@ -65,6 +76,8 @@ use crate::{
 
 /// How long the disk counts as full without a newer roster. An import reads none.
 const FULL_TIME: Duration = Duration::from_secs(15);
+/// How long the standby counts as absent without a newer answer of the server.
+const ABSENT_TIME: Duration = Duration::from_secs(30);
 
 /// A cluster's database, as one broker uses it. Clones share the connections.
 #[derive(Clone)]
@@ -88,6 +101,8 @@ pub struct ServerFacts {
 
 struct Link {
     target: Target,
+    /// The first session chooses it.
+    schema: OnceLock<Schema>,
     node_id: i32,
     /// The connections of the incarnation that has joined last.
     session: Mutex<Weak<Session>>,
@@ -98,9 +113,16 @@ struct Link {
     heartbeat_thread: OnceLock<Spawn>,
     /// When an upload or the roster last showed that the disk is full.
     full_at: Mutex<Option<Instant>>,
+    is_read_only: AtomicBool,
+    /// See [`Database::absent_standby`]. It has the time of the server's answer.
+    absent_standby: Mutex<Option<(Lost, Instant)>>,
 }
 
 impl Link {
+    fn set_absent_standby(&self, absent: Option<Lost>) {
+        *self.absent_standby.lock() = absent.map(|absent| (absent, Instant::now()));
+    }
+
     fn set_full(&self, is_full: bool) {
         *self.full_at.lock() = is_full.then(Instant::now);
     }
@@ -127,12 +149,15 @@ impl Postgres {
         let created_logs = AtomicU64::new(node_id.unsigned_abs().into());
         Ok(Self(Arc::new(Link {
             target: Target::parse(url, password)?,
+            schema: OnceLock::new(),
             node_id,
             session: Mutex::default(),
             created_logs,
             may_create,
             heartbeat_thread: OnceLock::new(),
             full_at: Mutex::default(),
+            is_read_only: AtomicBool::new(false),
+            absent_standby: Mutex::default(),
         })))
     }
 
@@ -150,7 +175,7 @@ impl Postgres {
             "SELECT current_setting('server_version'), current_setting('fsync')::boolean,
                     current_setting('synchronous_standby_names') <> '', current_setting('autovacuum')::boolean,
                     (SELECT coalesce(extract(epoch FROM now() - min(since)), 0)::bigint FROM dead),
-                    (SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relnamespace = 'ottla'::regnamespace AND relkind = 'r')"
+                    (SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relnamespace = quote_ident(current_schema())::regnamespace AND relkind = 'r')"
         );
         let facts = |row: &Row| ServerFacts {
             version: row.get(0),
@@ -196,8 +221,23 @@ impl Database for Postgres {
         self.0.target.hosts()
     }
 
+    fn addresses(&self) -> Vec<String> {
+        let (target, Some(schema)) = (&self.0.target, self.0.schema.get()) else { return Vec::new() };
+        let places = (0..target.hosts()).map(|host| target.place(host));
+        places.map(|(name, port)| format!("{name}:{port}/{} (schema {schema})", target.database())).collect()
+    }
+
     fn is_full(&self) -> bool {
         self.0.full_at.lock().is_some_and(|at| at.elapsed() < FULL_TIME)
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.0.is_read_only.load(Ordering::Relaxed)
+    }
+
+    fn absent_standby(&self) -> Option<Lost> {
+        let (absent, at) = self.0.absent_standby.lock().clone()?;
+        (at.elapsed() < ABSENT_TIME).then_some(absent)
     }
 
     fn has_long_queue(&self) -> bool {

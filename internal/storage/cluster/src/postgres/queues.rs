@@ -35,7 +35,8 @@ impl QueueStore for Postgres {
                     | QueueChange::Rename(..)
             )
         });
-        let turn = has_routes.then(|| sql!("SELECT pg_advisory_xact_lock(0, 2)"));
+        let turn =
+            has_routes.then(|| sql!("SELECT pg_advisory_xact_lock(current_setting('ottla.locks')::int, 2)"));
         // A broker of release 0.3 must not join afterwards, because it could not serve these queues.
         let has_format_3 = changes.iter().any(|it| {
             matches!(it, QueueChange::Advance(row) | QueueChange::Reset(row) if row.state.starts_with(&[ShareRow::FORMAT_3]))

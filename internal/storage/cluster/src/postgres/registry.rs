@@ -41,7 +41,7 @@ impl SchemaStore for Postgres {
                      new(place, kind, subject, number, head, body)
                  ON CONFLICT (kind, subject, number) DO UPDATE
                  SET revision = excluded.revision, head = excluded.head, body = excluded.body)
-             SELECT pg_notify('ottla', '')::text FROM raised",
+             SELECT pg_notify(current_schema(), '')::text FROM raised",
             seen.cast_signed(),
             changes.len() as i64,
             column(&last, |(position, _)| *position),

@@ -24,7 +24,10 @@ impl Postgres {
     pub(super) async fn change_in_turn(&self, statements: Vec<Sql>) -> Result<bool, StateStoreError> {
         let name = format!("waits:{}", self.0.node_id);
         let wait = [
-            sql!("SELECT pg_advisory_xact_lock(0, 1), set_config('ottla.waiter', $1, true)", name.clone()),
+            sql!(
+                "SELECT pg_advisory_xact_lock(current_setting('ottla.locks')::int, 1), set_config('ottla.waiter', $1, true)",
+                name.clone()
+            ),
             sql!(
                 "DELETE FROM counter WHERE name LIKE 'waits:%' AND abs(extract(epoch FROM clock_timestamp()) * 1e6 - value) > 2e6"
             ),

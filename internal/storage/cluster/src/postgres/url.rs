@@ -1,17 +1,7 @@
-//! The URL of a database, with the meaning that libpq gives to its parameters.
+//! The URL of a database: its hosts and its login.
 
-use std::{env, fmt, net::IpAddr, path::Path, sync::Arc, time::Duration};
+use std::{env, fmt, net::IpAddr, sync::Once, time::Duration};
 
-use ottla_outbound::{Keystore, Pem, tls_builder, to_pem, trusted};
-use percent_encoding::percent_decode_str;
-use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, SignatureScheme,
-    client::WantsClientCert,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-    sign::SingleCertAndKey,
-};
 use thiserror::Error;
 use tokio_postgres::{
     Config,
@@ -19,8 +9,15 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::password_file;
+use super::{
+    parameters::{Parameters, Variables},
+    password_file,
+    search_path::SearchPath,
+    tls::Tls,
+};
 
+const FORM: &str = "write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE";
+const PORT: u16 = 5432;
 /// How long a login may take, unless the URL says otherwise: if there is one address, and if others wait for their turn.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 const CONNECT_MAX_OF_SEVERAL: Duration = Duration::from_secs(3);
@@ -34,12 +31,21 @@ pub struct PostgresUrlError(String);
 
 /// Where the database is, and how to log in.
 pub(super) struct Target {
+    servers: Vec<Server>,
+    /// It has no hosts.
     config: Config,
-    tls: ConfigBuilder<ClientConfig, WantsClientCert>,
-    /// Each new incarnation reads these files again, because tokens and certificates rotate.
+    tls: Tls,
+    /// Each new incarnation reads it again, because tokens rotate.
     password_file: Option<String>,
-    certificate_file: Option<String>,
-    key_file: Option<String>,
+    pub(super) search_path: SearchPath,
+    warnings: Vec<String>,
+}
+
+struct Server {
+    /// A host, or the directory of a Unix socket.
+    name: String,
+    port: u16,
+    ip: Option<IpAddr>,
 }
 
 /// One address of a host. All connections of an incarnation go to the same one.
@@ -53,112 +59,98 @@ pub(super) struct Address {
 
 impl Target {
     pub(super) fn parse(url: &str, password: Option<&str>) -> Result<Self, PostgresUrlError> {
-        let invalid = |why: &str| PostgresUrlError(why.to_owned());
-        let form = || invalid("write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE");
+        let target = Self::with(url, password, &|name| env::var(name).ok()).map_err(PostgresUrlError)?;
+        static WARNED: Once = Once::new();
+        // No condition: the operator has chosen these parameters.
+        WARNED.call_once(|| target.warnings.iter().for_each(|warning| tracing::warn!("{warning}")));
+        Ok(target)
+    }
+
+    fn with(url: &str, password: Option<&str>, variables: Variables<'_>) -> Result<Self, String> {
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
-            return Err(form());
+            return Err(FORM.into());
         }
         let (place, query) = url.split_once('?').unwrap_or((url, ""));
         // The rest of such a password would count as the host or the database, which messages show.
         if place.matches('@').count() > 1 || query.contains('@') {
-            return Err(invalid(
-                "write each ? in the password as %3F, and each @ but the one before the host as %40",
-            ));
+            return Err(
+                "write each ? in the password as %3F, and each @ but the one before the host as %40".into()
+            );
         }
-        let (mut mode, mut root, mut others) = ("prefer", None, Vec::new());
-        // The variable may be meant for other programs. Like libpq, the broker ignores it if the file is missing.
-        let mut password_file = env::var("PGPASSFILE").ok().filter(|file| Path::new(file).exists());
-        let (mut certificate_file, mut key_file) = (None, None);
-        let decoded = |value| Some(percent_decode_str(value).decode_utf8_lossy().into_owned());
-        for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
-            match parameter.split_once('=') {
-                Some(("sslmode", value)) => mode = value,
-                Some(("sslrootcert", value)) => root = decoded(value),
-                Some(("passfile", value)) => password_file = decoded(value),
-                Some(("sslcert", value)) => certificate_file = decoded(value),
-                Some(("sslkey", value)) => key_file = decoded(value),
-                _ => others.push(parameter),
-            }
-        }
-        let mut config: Config = format!("{place}?{}", others.join("&")).parse().map_err(|error| {
-            invalid(&std::error::Error::source(&error).map_or_else(|| form().0, ToString::to_string))
-        })?;
-        if config.get_hosts().is_empty() || config.get_user().is_none() {
-            return Err(form());
-        }
-        if let (None, Some(password)) = (config.get_password(), password) {
+        let (place, mut parameters) = (to_config(place)?, Parameters::parse(query, variables)?);
+        let mut config = to_config(&parameters.for_library())?;
+        let user =
+            parameters.in_url("user").or(place.get_user()).filter(|it| !it.is_empty()).map(String::from);
+        let user = user.or_else(|| parameters.get("user")).ok_or(FORM)?;
+        let (servers, database) = locate(&place, &user, &mut parameters)?;
+        let tls = Tls::of(&mut parameters)?;
+        config.user(user).dbname(database).ssl_mode(tls.mode);
+        let password = password.filter(|it| !it.is_empty()).map(str::as_bytes);
+        if let (None, Some(password)) = (config.get_password(), place.get_password().or(password)) {
             config.password(password);
         }
-        let (hosts, ports, addresses) =
-            (config.get_hosts().len(), config.get_ports().len(), config.get_hostaddrs().len());
-        if (ports > 1 && ports != hosts) || (addresses > 0 && addresses != hosts) {
-            return Err(invalid("it has different numbers of hosts, ports and values of hostaddr"));
+        if config.get_application_name().is_none() {
+            config.application_name(parameters.in_url("fallback_application_name").unwrap_or("ottla"));
         }
-        config.application_name(config.get_application_name().unwrap_or("ottla").to_owned());
-        config.ssl_mode(match mode {
-            "disable" => SslMode::Disable,
-            "allow" | "prefer" if root.is_none() => SslMode::Prefer,
-            "allow" | "prefer" | "require" | "verify-ca" | "verify-full" => SslMode::Require,
-            _ => return Err(invalid("sslmode must be disable, prefer, require or verify-full")),
-        });
-
-        let tls = if root.is_some() || mode.starts_with("verify") {
-            let roots = trusted(root.as_deref().filter(|file| *file != "system").map(Path::new));
-            tls_builder().with_root_certificates(roots.map_err(|error| invalid(&error.to_string()))?)
-        } else {
-            let anyone = Unverified(aws_lc_rs::default_provider().signature_verification_algorithms);
-            tls_builder().dangerous().with_custom_certificate_verifier(Arc::new(anyone))
+        if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
+            config.keepalives_idle(KEEPALIVE_AFTER);
+        }
+        if let Some(count) = parameters.get("keepalives_count").filter(|it| it != "0") {
+            config.keepalives_retries(count.parse().map_err(|_| "keepalives_count must be a number")?);
+        }
+        let password_file = match config.get_password() {
+            Some(_) => None,
+            None => parameters.file("passfile").or_else(|| parameters.default_file("passfile", ".pgpass")),
         };
-        let password_file = password_file.filter(|file| !file.is_empty() && config.get_password().is_none());
-        let target = Self { config, tls, password_file, certificate_file, key_file };
-        target.tls()?;
-        Ok(target)
+        let search_path =
+            SearchPath::new(parameters.in_url("search_path"), config.get_options().unwrap_or_default());
+        Ok(Self { servers, config, tls, password_file, search_path, warnings: parameters.warnings })
     }
 
     /// The number of hosts.
     pub(super) fn hosts(&self) -> usize {
-        self.config.get_hosts().len()
+        self.servers.len()
     }
 
     /// The name and the port of a host.
     pub(super) fn place(&self, host: usize) -> (String, u16) {
-        let ports = self.config.get_ports();
-        let name = match &self.config.get_hosts()[host] {
-            Host::Tcp(name) => name.clone(),
-            Host::Unix(path) => path.display().to_string(),
-        };
-        (name, ports.get(host).or(ports.first()).copied().unwrap_or(5432))
+        (self.servers[host].name.clone(), self.servers[host].port)
+    }
+
+    pub(super) fn database(&self) -> &str {
+        self.config.get_dbname().unwrap_or_default()
     }
 
     /// Looks a host up. tokio-postgres would try all hosts and addresses itself, but limits only the time for the TCP connection.
     pub(super) async fn addresses(&self, host: usize) -> Result<Vec<Address>, String> {
-        let (name, port) = self.place(host);
-        let ips: Vec<Option<IpAddr>> =
-            match (&self.config.get_hosts()[host], self.config.get_hostaddrs().get(host)) {
-                (Host::Unix(_), _) => vec![None],
-                (Host::Tcp(_), Some(ip)) => vec![Some(*ip)],
-                (Host::Tcp(_), None) => {
-                    match tokio::time::timeout(CONNECT_MAX, tokio::net::lookup_host((&*name, port))).await {
-                        Ok(found) => found
-                            .map_err(|error| format!("{name}: {error}"))?
-                            .map(|it| Some(it.ip()))
-                            .collect(),
-                        Err(_) => return Err(format!("the name {name} was not resolved in time")),
+        let Server { name, port, ip } = &self.servers[host];
+        let mut config = self.config.clone();
+        config.host(name).port(*port);
+        let ips: Vec<Option<IpAddr>> = match ip {
+            _ if name.starts_with('/') => {
+                // Postgres offers no TLS on a Unix socket, and libpq asks for none.
+                config.ssl_mode(SslMode::Disable);
+                vec![None]
+            }
+            Some(ip) => vec![Some(*ip)],
+            None => {
+                match tokio::time::timeout(CONNECT_MAX, tokio::net::lookup_host((&**name, *port))).await {
+                    Ok(found) => {
+                        found.map_err(|error| format!("{name}: {error}"))?.map(|it| Some(it.ip())).collect()
                     }
+                    Err(_) => return Err(format!("the name {name} was not resolved in time")),
                 }
-            };
-        let mut config = self.without_hosts();
-        config.host(&name).port(port);
+            }
+        };
         if let Some(file) = &self.password_file {
             let (user, port) = (self.config.get_user().unwrap_or_default(), port.to_string());
-            let login = [&*name, &port, self.config.get_dbname().unwrap_or(user), user];
+            let login = [name.as_str(), &port, self.database(), user];
             if let Some(password) = password_file::find(&read_passwords(file)?, login) {
                 config.password(password);
             }
         }
         let default = if self.hosts() > 1 { CONNECT_MAX_OF_SEVERAL } else { CONNECT_MAX };
-        let (tls, patience) =
-            (self.tls().map_err(|error| error.0)?, self.config.get_connect_timeout().copied());
+        let (tls, patience) = (self.tls.connector()?, self.config.get_connect_timeout().copied());
         let last = ips.len().saturating_sub(1);
         let address = |(at, ip): (usize, Option<IpAddr>)| {
             let mut config = config.clone();
@@ -170,48 +162,72 @@ impl Target {
         };
         Ok(ips.into_iter().enumerate().map(address).collect())
     }
+}
 
-    fn without_hosts(&self) -> Config {
-        let (all, mut config) = (&self.config, Config::new());
-        config
-            .user(all.get_user().unwrap_or_default())
-            .application_name(all.get_application_name().unwrap_or_default());
-        config
-            .ssl_mode(all.get_ssl_mode())
-            .ssl_negotiation(all.get_ssl_negotiation())
-            .channel_binding(all.get_channel_binding());
-        let given = Some(all.get_keepalives_idle()).filter(|it| *it != config.get_keepalives_idle());
-        config.keepalives(all.get_keepalives()).keepalives_idle(given.unwrap_or(KEEPALIVE_AFTER));
-        all.get_password().map(|password| config.password(password));
-        all.get_dbname().map(|name| config.dbname(name));
-        all.get_options().map(|options| config.options(options));
-        all.get_tcp_user_timeout().map(|time| config.tcp_user_timeout(*time));
-        all.get_keepalives_interval().map(|time| config.keepalives_interval(time));
-        all.get_keepalives_retries().map(|count| config.keepalives_retries(count));
-        config
-    }
+fn to_config(text: &str) -> Result<Config, String> {
+    text.parse().map_err(|error: tokio_postgres::Error| {
+        std::error::Error::source(&error).map_or(FORM.into(), ToString::to_string)
+    })
+}
 
-    /// TLS with the current client certificate, if any. One file may have both the certificate and its key.
-    fn tls(&self) -> Result<MakeRustlsConnect, PostgresUrlError> {
-        let tls = self.tls.clone();
-        let Some(file) = &self.certificate_file else {
-            return match self.key_file {
-                Some(_) => Err(PostgresUrlError("sslkey needs sslcert too".into())),
-                None => Ok(MakeRustlsConnect::new(tls.with_no_client_auth())),
-            };
-        };
-        let chain = Pem::read(file.as_ref()).and_then(|pem| pem.intact_certificates());
-        let chain = chain.map_err(|error| PostgresUrlError(format!("sslcert {file}: {error}")))?;
-        let key_file = self.key_file.as_ref().unwrap_or(file);
-        let key = Pem::read(key_file.as_ref()).and_then(|pem| pem.private_key());
-        let key = key.map_err(|error| {
-            PostgresUrlError(format!("{key_file}: {error}; name the key's file with sslkey"))
-        })?;
-        let certified = Keystore::from_text(&to_pem(&chain))
-            .certify(&key, None)
-            .map_err(|error| PostgresUrlError(format!("sslcert and sslkey: {error}")))?;
-        Ok(MakeRustlsConnect::new(tls.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))))
+/// The servers and the name of the database. Variables count only for a URL without a host: earlier versions ignored them, and
+/// a cluster must not find itself in another, empty database after an upgrade.
+fn locate(
+    place: &Config,
+    user: &str,
+    parameters: &mut Parameters<'_>,
+) -> Result<(Vec<Server>, String), String> {
+    let name = |host: &Host| match host {
+        Host::Tcp(name) => name.clone(),
+        Host::Unix(path) => path.display().to_string(),
+    };
+    let mut names = Vec::from_iter(place.get_hosts().iter().map(name).filter(|it| !it.is_empty()));
+    let has_host = !names.is_empty() || parameters.in_url("host").is_some();
+    let value = |name: &str| parameters.get(name).filter(|_| !has_host || parameters.in_url(name).is_some());
+    let list = |name| Vec::from_iter(value(name).iter().flat_map(|it| it.split(',')).map(String::from));
+    let (further, ips, mut ports) = (list("host"), list("hostaddr"), place.get_ports().to_vec());
+    if ports.is_empty() || parameters.in_url("port").is_some() {
+        ports.truncate(if further.is_empty() { 0 } else { names.len() });
+        for port in list("port") {
+            ports.push(if port.is_empty() {
+                PORT
+            } else {
+                port.parse().map_err(|_| "a port is not a number")?
+            });
+        }
     }
+    names.extend(further);
+    if names.is_empty() {
+        names.clone_from(&ips);
+    }
+    if names.is_empty() {
+        return Err(FORM.into());
+    }
+    if (ports.len() > 1 && ports.len() != names.len()) || (!ips.is_empty() && ips.len() != names.len()) {
+        return Err("it has different numbers of hosts, ports and values of hostaddr".into());
+    }
+    let mut servers = Vec::new();
+    for (at, name) in names.into_iter().enumerate() {
+        let ip = ips.get(at).map(|it| it.parse()).transpose().map_err(|_| "hostaddr is not an IP address")?;
+        servers.push(Server { name, port: ports.get(at).or(ports.first()).copied().unwrap_or(PORT), ip });
+    }
+    let named =
+        parameters.in_url("dbname").or(place.get_dbname()).map(String::from).or_else(|| value("dbname"));
+    let defaults = [
+        ("hostaddr", ips.is_empty(), String::new()),
+        ("port", servers[0].port == PORT, PORT.to_string()),
+        ("dbname", named.is_none(), user.into()),
+    ];
+    for (name, applies, default) in defaults {
+        if has_host
+            && applies
+            && parameters.in_url(name).is_none()
+            && parameters.get(name).is_some_and(|it| it != default)
+        {
+            parameters.ignore(parameters.source(name), "the URL names a host; write the value into the URL");
+        }
+    }
+    Ok((servers, named.unwrap_or_else(|| user.into())))
 }
 
 fn read_passwords(file: &str) -> Result<String, String> {
@@ -229,47 +245,8 @@ impl fmt::Display for Target {
             (path, _) if path.starts_with('/') => path,
             (name, port) => format!("{name}:{port}"),
         });
-        let database = self.config.get_dbname().or(self.config.get_user()).unwrap_or_default();
+        let database = self.database();
         write!(f, "postgres://{}/{database}", Vec::from_iter(hosts).join(","))
-    }
-}
-
-/// Accepts any certificate, as libpq does unless it is told to verify.
-#[derive(Debug)]
-struct Unverified(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for Unverified {
-    fn verify_server_cert(
-        &self,
-        _certificate: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
     }
 }
 
@@ -279,7 +256,9 @@ mod tests {
 
     #[test]
     fn neither_the_description_nor_an_error_has_the_password() {
-        let target = Target::parse("postgres://me:secret@a:1,b:2/db?sslmode=require", Some("other")).unwrap();
+        let target =
+            Target::with("postgres://me:secret@a:1,b:2/db?sslmode=require", Some("other"), &|_| None)
+                .unwrap();
         assert_eq!(target.to_string(), "postgres://a:1,b:2/db");
         assert_eq!(target.config.get_password(), Some(&b"secret"[..]));
         for (url, advice) in [
@@ -293,10 +272,70 @@ mod tests {
             ("postgres://me:secret@a/db?sslcert=/no/file", "sslcert /no/file"),
             ("postgres://me:secret@a/db?sslcert=Cargo.toml", "no certificate"),
             ("postgres://me:secret@a/db?sslkey=key.pem", "needs sslcert"),
+            ("postgres://me@a/db?scram_client_key=secret", "does not support"),
+            ("postgres://me@a/db?sslmode=", "sslmode must"),
+            ("postgres://me@a/db?sslrootcert=", "is empty"),
+            ("postgres://me@a/db?ssl_max_protocol_version=TLSv1.1", "must allow"),
             ("postgres://me:secret@a/db?colour=red", "colour"),
         ] {
-            let error = Target::parse(url, None).err().unwrap().to_string();
+            let error = parse(url, "").err().unwrap();
             assert!(error.contains(advice) && !error.contains("secret"), "{url}: {error}");
+        }
+    }
+
+    fn parse(url: &str, variables: &str) -> Result<Target, String> {
+        let find = |name: &str| {
+            variables.split(' ').find_map(|it| it.strip_prefix(name)?.strip_prefix('=')).map(String::from)
+        };
+        Target::with(url, None, &find)
+    }
+
+    #[test]
+    fn variables_complete_a_url_but_do_not_move_a_cluster() {
+        for (url, expected, warnings) in [
+            ("", "v:7/other", 0),
+            (":8/db", "v:8/db", 0),
+            ("me@a", "a:5432/me", 2),
+            ("me@a/db?port=8", "a:8/db", 0),
+            ("/db?host=a,b&port=8,9", "a:8,b:9/db", 0),
+            ("me@a:1/db?host=b&port=2&host=c&port=3", "a:1,b:2,c:3/db", 0),
+            ("me@a:1/db?target_session_attrs=primary&load_balance_hosts=random", "a:1/db", 1),
+        ] {
+            let target =
+                parse(&format!("postgres://{url}"), "PGHOST=v PGPORT=7 PGDATABASE=other PGUSER=you").unwrap();
+            assert_eq!(
+                (target.to_string(), target.warnings.len()),
+                (format!("postgres://{expected}"), warnings)
+            );
+        }
+        let config =
+            parse(r"postgres://me@a?password=a'\%20b&keepalives_count=4", "PGAPPNAME=shop").unwrap().config;
+        assert_eq!(config.get_password(), Some(&br"a'\ b"[..]));
+        assert_eq!((config.get_application_name(), config.get_keepalives_retries()), (Some("shop"), Some(4)));
+    }
+
+    #[test]
+    fn a_demand_for_security_takes_effect_or_is_refused() {
+        for (query, variables, expected) in [
+            ("", "PGSSLMODE=require", Ok(SslMode::Require)),
+            ("", "PGREQUIRESSL=1", Ok(SslMode::Require)),
+            ("ssl=true", "", Ok(SslMode::Require)),
+            ("sslmode=disable", "PGSSLMODE=verify-full", Ok(SslMode::Disable)),
+            ("", "PGSSLMODE=verify-full PGSSLROOTCERT=/no/file", Err("/no/file")),
+            ("sslrootcert=/no/file", "PGSSLMODE=disable", Err("/no/file")),
+            ("", "PGSSLMODE=on", Err("PGSSLMODE must")),
+            ("", "PGSSLCRL=list", Err("PGSSLCRL")),
+            ("sslcrl=", "PGSSLCRL=list", Ok(SslMode::Prefer)),
+            ("", "PGSERVICE=shop", Err("PGSERVICE")),
+            ("", "PGGSSENCMODE=require", Err("PGGSSENCMODE")),
+            ("require_auth=scram-sha-256", "", Err("require_auth")),
+        ] {
+            let mode =
+                parse(&format!("postgres://me@a/db?{query}"), variables).map(|it| it.config.get_ssl_mode());
+            match expected {
+                Ok(expected) => assert_eq!(mode, Ok(expected), "{query} {variables}"),
+                Err(advice) => assert!(mode.unwrap_err().contains(advice), "{query} {variables}"),
+            }
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::objects::{ObjectError, Revision};
 /// The most keys that S3 lists or deletes in one request.
 const PAGE: usize = 1000;
 /// How much of a [`Revision`] is read.
-const REVISION_BYTES_MAX: usize = 1024;
+const REVISION_BYTES_MAX: usize = 4096;
 /// A part of the error with which `object_store` refuses a whole object instead of a range.
 const NOT_PARTIAL: &str = "non-partial response";
 /// The ways in which stores write quotation marks in the XML of an error.

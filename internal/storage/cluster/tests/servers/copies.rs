@@ -3,7 +3,8 @@
 use futures_util::future::join_all;
 use ottla_conformance::topic;
 use ottla_storage::{LogSettings, Storage};
-use ottla_storage_cluster::{JoinError, Postgres, meta::Database, objects::IncarnationId};
+use ottla_storage_cluster::{JoinError, Options, Postgres, meta::Database, objects::IncarnationId};
+use ottla_testing::Proxy;
 use ottla_testing_internal::{PATIENCE, servers::PostgresServer, within};
 
 use super::site::{Member, Site, append, served, tiny, values};
@@ -14,7 +15,7 @@ fn with_url(site: &Site, url: String) -> Site {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn a_copy_takes_over_only_after_the_original_has_stopped() {
+async fn a_copy_takes_over_only_from_a_stopped_original_and_on_request() {
     let server = PostgresServer::start();
     let site = Site::on(&server);
     let original = site.open(tiny(1)).await;
@@ -31,7 +32,17 @@ async fn a_copy_takes_over_only_after_the_original_has_stopped() {
     assert_eq!(values(&log).await, ["before", "after"]);
 
     original.close().await.unwrap();
-    let mut started = join_all([1, 2, 3].map(|id| dumped.open(tiny(id)))).await;
+    // Another address of the same server needs no permission.
+    let proxy = Proxy::to(server.address());
+    let proxied = with_url(&site, PostgresServer::url_at(&[proxy.address()], &site.database));
+    proxied.open(tiny(1)).await.close().await.unwrap();
+    let mut takeover_code = None;
+    for refused in join_all([&dumped, &snapshot, &recovered].map(|copy| copy.try_open(tiny(1)))).await {
+        let Err(JoinError::NeedsPermission { code, .. }) = refused else { panic!("{refused:?}") };
+        takeover_code = Some(code);
+    }
+    let permitted = |id| Options { takeover_code: takeover_code.clone(), ..tiny(id) };
+    let mut started = join_all([1, 2, 3].map(|id| dumped.open(permitted(id)))).await;
     let restored = started.remove(0);
     for other in started {
         other.close().await.unwrap();

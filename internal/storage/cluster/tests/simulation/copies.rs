@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use ottla_conformance::schema;
 use ottla_records::{Offset, Outcome, ProducerInstance};
 use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, SchemaRow, Storage, TopicRow, TransactionStore};
-use ottla_storage_cluster::JoinError;
+use ottla_storage_cluster::{JoinError, Options};
 use ottla_storage_sim::{SimCluster, SimHost};
 use ottla_testing_internal::within;
 use tokio::time::{sleep, timeout};
@@ -54,7 +54,7 @@ async fn an_original_that_was_only_paused_stops_and_has_lost_nothing() {
     original.write(log, batch(1, LARGE)).await.unwrap();
     sleep(seconds(3)).await;
     original.host.set_frozen(true);
-    let drill = Broker::start(&copy, &topic, options(1)).await;
+    let drill = Broker::start(&copy, &topic, permission(&copy, options(1)).await).await;
     sleep(seconds(60)).await;
     original.host.set_frozen(false);
     assert!(
@@ -65,7 +65,52 @@ async fn an_original_that_was_only_paused_stops_and_has_lost_nothing() {
     assert_eq!(warnings::count("If you are only testing a backup, stop its brokers"), 1);
 
     drill.storage.close().await.unwrap();
-    assert_eq!(Broker::start(&cluster, &topic, options(1)).await.numbers(log).await, [1]);
+    let permitted = permission(&cluster, options(1)).await;
+    assert_eq!(Broker::start(&cluster, &topic, permitted).await.numbers(log).await, [1]);
+}
+
+/// Expects that a broker with these options is refused, and adds the code from its message.
+async fn permission(cluster: &SimCluster, options: Options) -> Options {
+    let refusal = cluster.host().open(options.clone()).await.unwrap_err().to_string();
+    let (_, code) = refusal.split_once("--set cluster.bucket.takeover=").expect(&refusal);
+    Options { takeover_code: Some(code.into()), ..options }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_needs_permission_for_the_bucket_of_a_stopped_original() {
+    let (cluster, topic) = cluster(1).await;
+    let (original, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let early = cluster.with_database(cluster.backup());
+    original.write(log, batch(1, LARGE)).await.unwrap();
+    original.storage.close().await.unwrap();
+    let complete = cluster.with_database(cluster.backup());
+    permission(&complete, options(1)).await;
+    let forgotten = permission(&early, options(1)).await;
+
+    let original = Broker::start(&cluster, &topic, options(1)).await;
+    assert_eq!(original.numbers(log).await, [1]);
+    original.storage.close().await.unwrap();
+    permission(&early, forgotten).await;
+
+    // Version 0.3.0 leaves only the mark.
+    cluster.replace_object("owner", None).unwrap();
+    permission(&early, options(1)).await;
+    Broker::start(&cluster, &topic, options(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_the_same_address_a_backup_needs_permission_but_a_standby_does_not() {
+    for (lag, is_backup) in [(290, false), (620, true)] {
+        let (cluster, topic) = cluster(1).await;
+        let broker = Broker::start(&cluster, &topic, options(1)).await;
+        sleep(seconds(30)).await;
+        let behind = cluster.backup();
+        sleep(seconds(lag)).await;
+        broker.host.kill();
+        cluster.restore(behind);
+        let options = if is_backup { permission(&cluster, options(1)).await } else { options(1) };
+        assert_eq!(Broker::start(&cluster, &topic, options).await.shards(), SHARDS);
+    }
 }
 
 #[tokio::test(start_paused = true)]

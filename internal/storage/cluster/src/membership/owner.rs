@@ -1,0 +1,145 @@
+//! The object `owner`, which keeps a copy of the database away from the bucket while the original's brokers are stopped.
+//!
+//! The mark cannot do that, because a copy looks like a standby after a failover. But brokers reach a standby at a known address,
+//! and it lacks only recent commits. So the object lists the database's addresses, and a commit that is some minutes old.
+
+use std::{convert::Infallible, time::Duration};
+
+use ottla_storage::BucketCall;
+use tokio::time::sleep;
+
+use super::error::JoinError;
+use crate::{
+    incarnation::Incarnation,
+    mark::{self, INTERVAL, Mark},
+    meta::{Lost, Meta},
+    objects::{IncarnationId, ObjectError, Revision},
+    shared::Shared,
+};
+
+const KEY: &str = "owner";
+/// A database that is further behind may count as a backup, and one that is twice as far behind always does.
+const STANDBY_LAG_MAX: Duration = Duration::from_secs(300);
+/// The oldest addresses make room beyond this size.
+const ADDRESS_BYTES_MAX: usize = 3000;
+const ATTEMPTS: usize = 5;
+
+#[derive(Clone, Default, PartialEq)]
+struct Owner {
+    /// The newest is last.
+    addresses: Vec<String>,
+    /// See [`Meta::instance`]. It lets a broker use a new address for the same running server.
+    instance: Option<String>,
+    old_commit: Option<(IncarnationId, i64)>,
+}
+
+/// The reason why a broker writes the object.
+#[derive(Clone, Copy)]
+pub(super) enum Note {
+    Membership,
+    /// The operator has given the bucket to this database, so the former one needs permission from now on.
+    Takeover,
+    OldCommit(IncarnationId, i64),
+}
+
+/// Why this database needs the operator's permission to use the bucket, if it does.
+pub(super) async fn objection(
+    shared: &Shared,
+    meta: &dyn Meta,
+    is_outdated: bool,
+) -> Result<Option<String>, JoinError> {
+    // Versions up to 0.3.0 write no such object.
+    let Some(revision) = read(shared).await? else {
+        return Ok(is_outdated.then(|| "it lacks the cluster's latest commits".into()));
+    };
+    let owner = Owner::parse(&revision.bytes);
+    let is_known = shared.environment.database.addresses().iter().any(|it| owner.addresses.contains(it))
+        || (owner.instance.is_some() && owner.instance == meta.instance().await?);
+    Ok(match (owner.addresses.last(), owner.old_commit) {
+        (Some(address), _) if !is_known => Some(format!("the bucket belongs to {address}")),
+        (_, Some((incarnation, number))) if is_outdated && meta.commits(incarnation).await? < number => {
+            Some(format!("it is more than {} minutes older than the bucket", STANDBY_LAG_MAX.as_secs() / 60))
+        }
+        _ => None,
+    })
+}
+
+/// Stores how this broker reaches its database. The caller has checked that the database may use the bucket.
+pub(super) async fn note(
+    shared: &Shared,
+    meta: &dyn Meta,
+    note: Note,
+) -> Result<Result<(), ObjectError>, Lost> {
+    let instance = meta.instance().await?;
+    let write = async {
+        for _ in 0..ATTEMPTS {
+            // Brokers may delete old versions only of the mark.
+            let seen = read(shared).await?.map(|it| Revision { version: None, ..it });
+            let old = seen.as_ref().map(|it| Owner::parse(&it.bytes)).unwrap_or_default();
+            let mut new = match note {
+                Note::Membership => old.clone(),
+                Note::Takeover => Owner::default(),
+                Note::OldCommit(id, number) => Owner { old_commit: Some((id, number)), ..old.clone() },
+            };
+            new.add(shared.environment.database.addresses());
+            new.instance.clone_from(&instance);
+            let replace = || shared.bucket.objects.replace(KEY, new.to_text().into(), seen.as_ref());
+            if new == old || shared.bucket.call(BucketCall::Mark, 0, ATTEMPTS, replace).await? {
+                break;
+            }
+        }
+        Ok(())
+    };
+    Ok(write.await)
+}
+
+/// Keeps the object up to date. The broker that renews the mark also renews the old commit.
+pub(super) async fn keep(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    if shared.bucket.is_database() {
+        return std::future::pending().await;
+    }
+    let mut next = Note::Membership;
+    loop {
+        sleep(INTERVAL).await;
+        let Some((writer, number)) =
+            mark::read_own(shared, incarnation).await?.as_ref().and_then(Mark::commit)
+        else {
+            continue;
+        };
+        let due = if writer == incarnation.id { next } else { Note::Membership };
+        let _tried_again_later = note(shared, &*incarnation.meta, due).await?;
+        next = Note::OldCommit(writer, number);
+        sleep(STANDBY_LAG_MAX).await;
+    }
+}
+
+async fn read(shared: &Shared) -> Result<Option<Revision>, ObjectError> {
+    shared.bucket.call(BucketCall::Get, 0, ATTEMPTS, || shared.bucket.objects.revision(KEY)).await
+}
+
+impl Owner {
+    fn parse(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes);
+        let values = |name: &'static str| text.lines().filter_map(move |line| line.strip_prefix(name));
+        Self {
+            addresses: values("address ").map(String::from).collect(),
+            instance: values("instance ").next().map(String::from),
+            old_commit: values("commit ").find_map(|it| mark::parse(it.as_bytes())),
+        }
+    }
+
+    fn to_text(&self) -> String {
+        let addresses = self.addresses.iter().map(|it| format!("address {it}\n"));
+        let instance = self.instance.as_ref().map(|it| format!("instance {it}\n"));
+        let commit = self.old_commit.map(|(id, number)| format!("commit {}", mark::to_text(id, number)));
+        addresses.chain(instance).chain(commit).collect()
+    }
+
+    fn add(&mut self, mut addresses: Vec<String>) {
+        addresses.retain(|it| !self.addresses.contains(it));
+        self.addresses.extend(addresses);
+        while self.to_text().len() > ADDRESS_BYTES_MAX && !self.addresses.is_empty() {
+            self.addresses.remove(0);
+        }
+    }
+}
