@@ -29,7 +29,7 @@ const DOWNLOADS: usize = 64;
 /// The pause before withheld logs are read again.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The subject of the case for withheld logs.
-const WITHHELD: &str = "partitions";
+const WITHHELD: &str = "damage";
 
 /// A log's row, with its runs and notes from the directories.
 struct Found {
@@ -128,7 +128,7 @@ fn announce(shared: &Shared) {
 fn report_withheld(shared: &Shared) {
     let detail = {
         let all = &shared.state.lock().withheld;
-        all.values().next().map(|first| format!("{} cannot be loaded, because {}", all.len(), first.why))
+        all.values().next().map(|first| format!("{} of them wait, because {}", all.len(), first.why))
     };
     match detail {
         Some(detail) => shared.conditions.raise(&NOT_LOADED, shared.with_check(Case::new(WITHHELD, &detail))),
