@@ -134,3 +134,28 @@ impl Windows {
 fn is_within(event: Option<Instant>, time: Duration) -> bool {
     event.is_some_and(|at| at.elapsed() < time)
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{BatchBuilder, NewRecord};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_credit_ends_and_returns_with_small_batches_or_with_time() {
+        let mut builder = BatchBuilder::new();
+        (0..2).for_each(|_| _ = builder.push(&NewRecord::default()));
+        let header =
+            BatchHeader { length: CREDIT / 1024, ..BatchHeader::parse(&builder.build().unwrap()).unwrap() };
+        let count = |windows: &mut Windows| {
+            windows.0.entry(header.producer_id).or_default().full_at = Some(Instant::now());
+            (0..2000).filter(|_| windows.catch_up(&header, || true)).count()
+        };
+        let mut windows = Windows::default();
+        assert_eq!(count(&mut windows), 1024);
+        (0..4).for_each(|_| windows.earn(&BatchHeader { length: header.length / 4, ..header }));
+        assert_eq!(count(&mut windows), 1);
+        tokio::time::advance(CREDIT_PERIOD).await;
+        assert_eq!(count(&mut windows), 1024);
+    }
+}

@@ -72,7 +72,7 @@ impl Producer<'_> {
         let bytes = (created_at.elapsed().as_secs_f64() * *bytes_per_second).min(BATCH_BYTES_MAX);
         let batch = build(builder(ProducerInstance::new(1, 0), *sequence), 0, bytes as usize, 2);
         *unsent_since += Duration::from_secs_f64(bytes / *bytes_per_second);
-        *sequence += 2;
+        *sequence += batch.header.record_count;
         Request { log: *log, batch, created_at }
     }
 
