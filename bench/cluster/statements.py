@@ -4,6 +4,7 @@
 Usage: statements.py URL. The URL names an empty database on this machine, which must run Linux.
 """
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +15,8 @@ ROWS = """
 INSERT INTO broker SELECT n, n, 'a', '{PLAINTEXT}', ARRAY['broker-' || n], '{9092}', 0, 'normal'
     FROM generate_series(1, 100) n;
 INSERT INTO life SELECT life FROM broker;
+INSERT INTO commit_right SELECT life FROM broker;
+INSERT INTO commit_count SELECT life FROM broker;
 INSERT INTO counter SELECT kind || node, life FROM broker, unnest('{calls:,format 2:}'::text[]) kind;
 INSERT INTO counter VALUES ('plan', 1);
 INSERT INTO fact SELECT 'traffic:' || node, repeat('x', 70)::bytea FROM broker;
@@ -29,7 +32,7 @@ STATEMENTS = {
     "heartbeat": ("meta.rs", "fn heartbeat(", "(1, 'normal')"),
     "roster": ("meta.rs", "fn roster(", "(1)"),
     "markers": ("transactions.rs", "fn markers(", f"({SHARD})"),
-    "commit": ("meta.rs", "fn commit(", f"(1, {OBJECT}, ARRAY[repeat('x', 1000)::bytea])"),
+    "commit": ("commits.rs", "const COMMIT:", f"(1, {OBJECT}, ARRAY[repeat('x', 1000)::bytea], 0)"),
     "logs of a shard": ("meta.rs", "fn logs(", f"({SHARD}, 0)"),
     "count of partitions": ("balance.rs", "fn count_partitions(", ""),
 }
@@ -37,7 +40,8 @@ STATEMENTS = {
 
 def psql(script: str) -> str:
     command = ["psql", "-XAtq", "-v", "ON_ERROR_STOP=1", sys.argv[1]]
-    return subprocess.check_output(command, input="SET search_path = measured; SET jit = off;\n" + script, text=True)
+    setup = "SET search_path = measured; SET jit = off; SET ottla.locks = 0;\n"
+    return subprocess.check_output(command, input=setup + script, text=True)
 
 
 def main() -> None:
@@ -45,9 +49,9 @@ def main() -> None:
         sys.exit(__doc__)
     psql("CREATE SCHEMA measured")
     try:
-        psql((SOURCES / "schema.sql").read_text() + ROWS)
+        psql((SOURCES / "schema.sql").read_text() + (SOURCES / "commits.sql").read_text() + ROWS)
         for name, (file, before, arguments) in STATEMENTS.items():
-            text = (SOURCES / file).read_text().replace('", durably!(), "', "1").split(before)[1].split('"')[1]
+            text = re.sub(r'",\s*durably!\(\),\s*"', "1", (SOURCES / file).read_text()).split(before)[1].split('"')[1]
             run = f"EXECUTE it{arguments} \\g /dev/null\n"
             clock = "\\! cut -d' ' -f1 /proc/$BACKEND/schedstat\n"
             start = f"SELECT pg_backend_pid() \\gset\n\\setenv BACKEND :pg_backend_pid\nPREPARE it AS {text};\n"

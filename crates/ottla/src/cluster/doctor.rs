@@ -6,7 +6,8 @@ use ottla_cli::doctor::{Check, Fault, Flags, Status};
 use ottla_engine::settings::{BrokerSettings, configurations};
 use ottla_storage::SettingStore;
 use ottla_storage_cluster::{
-    BucketFacts, JoinError, Postgres, ServerFacts, examine_bucket,
+    BucketFacts, ConnectionUse, HeldSnapshot, JoinError, Postgres, ServerActivity, ServerFacts,
+    examine_bucket,
     meta::{Database, Lost, Meta},
     objects::IncarnationId,
 };
@@ -17,6 +18,14 @@ use super::{Machine, ServeError, config};
 /// A deletion that is later than this, after its delay, counts as failed.
 const DELETION_LATENESS_MAX: Duration = Duration::from_secs(3600);
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(1);
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(600);
+/// The limit if Postgres hides the age. A busy broker makes this many commits in ten minutes.
+const SNAPSHOT_TRANSACTIONS_MAX: i64 = 60_000;
+/// A snapshot gets a note after this many transactions.
+const SNAPSHOT_TRANSACTIONS_NOTED: i64 = 100;
+/// The most connections of a command, or of a broker with a bucket.
+const CONNECTIONS: i64 = 5;
+const CONNECTIONS_WITHOUT_BUCKET: i64 = 11;
 
 const DATABASE_FAILS: Fault = Fault {
     code: "database-fails",
@@ -52,6 +61,34 @@ const NO_VACUUM: Fault = Fault {
     what: "Autovacuum is off.",
     why: "Small batches pass through a table, which then grows for ever.",
     fix: "Set autovacuum = on in Postgres.",
+};
+const READ_ONLY: Fault = Fault {
+    code: "database-read-only",
+    severity: Status::Problem,
+    what: "The database is read-only.",
+    why: "Brokers refuse all records.",
+    fix: "Providers do this when the disk is almost full. Enlarge the disk, lower a topic's retention.ms, or delete a topic.",
+};
+const NO_STANDBY: Fault = Fault {
+    code: "database-lacks-standby",
+    severity: Status::Problem,
+    what: "The database's synchronous standby does not confirm commits.",
+    why: "All clients wait, and no broker can start.",
+    fix: "Start the standby, or name another one in synchronous_standby_names.",
+};
+const OLD_SNAPSHOT: Fault = Fault {
+    code: "database-has-old-snapshot",
+    severity: Status::Warning,
+    what: "Postgres keeps deleted rows for an old snapshot.",
+    why: "The tables grow, and heartbeats and offset commits get slower.",
+    fix: "Let a backup finish. Otherwise end the session with pg_terminate_backend, finish the prepared transaction, or drop the slot.",
+};
+const FEW_CONNECTIONS: Fault = Fault {
+    code: "database-lacks-connections",
+    severity: Status::Warning,
+    what: "The database has few spare connections.",
+    why: "A broker may fail to start, to join again, or to store records under load.",
+    fix: "Raise this limit, or close the connections of other programs.",
 };
 const DELETION_IS_LATE: Fault = Fault {
     code: "deletion-is-late",
@@ -165,7 +202,14 @@ async fn check_database(
         .into_iter()
         .filter(|it| it.0)
         .for_each(|(_, fault, detail)| check.find(fault, &name, detail, String::new()));
-    if matches!(database.has_bucket().await, Ok(Some(false))) {
+    let has_records = matches!(database.has_bucket().await, Ok(Some(false)));
+    match database.activity().await {
+        Ok(activity) => check_activity(&mut check, &name, activity, has_records),
+        Err(error) => {
+            check.note(format!("the standby, old snapshots and spare connections are unknown: {error}"))
+        }
+    }
+    if has_records {
         check.note("the records are in these tables; watch the free space of the server's disk");
     }
     if database.servers() == 1 && !has_synchronous_standby {
@@ -174,6 +218,36 @@ async fn check_database(
         );
     }
     check
+}
+
+fn check_activity(check: &mut Check, name: &str, activity: ServerActivity, has_records: bool) {
+    let ServerActivity { is_read_only, absent_standby, oldest_snapshot, connections } = activity;
+    if is_read_only {
+        check.find(&READ_ONLY, name, "default_transaction_read_only is on".into(), String::new());
+    }
+    if let Some(absent) = absent_standby {
+        check.find(&NO_STANDBY, name, absent.to_string(), String::new());
+    }
+    if let Some(HeldSnapshot { holder, transactions, age }) = oldest_snapshot {
+        let time = age.map(|age| format!("{} s and ", age.as_secs())).unwrap_or_default();
+        let detail = format!("{holder} holds a snapshot that is {time}{transactions} transactions old");
+        if age.map_or(transactions > SNAPSHOT_TRANSACTIONS_MAX, |age| age > SNAPSHOT_AGE_MAX) {
+            check.find(&OLD_SNAPSHOT, name, detail, String::new());
+        } else if transactions > SNAPSHOT_TRANSACTIONS_NOTED {
+            check.note(detail);
+        }
+    }
+    let ConnectionUse { spare, limit, brokers, of_brokers } = connections;
+    let each = if has_records { CONNECTIONS_WITHOUT_BUCKET } else { CONNECTIONS };
+    let needed = (brokers * each - of_brokers).max(0) + each + CONNECTIONS;
+    let detail = format!(
+        "{limit} leaves {spare} spare connections; full load, one more broker and one command need {needed}"
+    );
+    if spare < needed {
+        check.find(&FEW_CONNECTIONS, name, detail, String::new());
+    } else {
+        check.note(detail);
+    }
 }
 
 fn check_bucket(url: &str, facts: Result<BucketFacts, JoinError>, has_database: bool) -> Check {
@@ -210,4 +284,34 @@ fn check_bucket(url: &str, facts: Result<BucketFacts, JoinError>, has_database: 
         check.note("the bucket keeps old versions; without a rule that expires noncurrent versions, it grows for ever");
     }
     check
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_snapshots_and_few_connections_are_findings() {
+        for (seconds, transactions, spare, has_records, expected) in [
+            (Some(600), 1_000_000, 10, false, None),
+            (Some(601), 0, 10, false, Some("database-has-old-snapshot")),
+            (None, 60_001, 10, false, Some("database-has-old-snapshot")),
+            (None, 0, 9, false, Some("database-lacks-connections")),
+            (None, 0, 33, true, Some("database-lacks-connections")),
+            (None, 60_000, 34, true, None),
+        ] {
+            let age = seconds.map(Duration::from_secs);
+            let activity = ServerActivity {
+                is_read_only: false,
+                absent_standby: None,
+                oldest_snapshot: Some(HeldSnapshot { holder: String::new(), transactions, age }),
+                connections: ConnectionUse { spare, limit: String::new(), brokers: 3, of_brokers: 15 },
+            };
+            let mut check = Check::new("database", "");
+            check_activity(&mut check, "", activity, has_records);
+            let shown = format!("{check:?}");
+            let found = [OLD_SNAPSHOT.code, FEW_CONNECTIONS.code].into_iter().find(|it| shown.contains(it));
+            assert_eq!(found, expected, "{shown}");
+        }
+    }
 }

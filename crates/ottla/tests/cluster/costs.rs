@@ -113,7 +113,7 @@ fn a_broker_keeps_its_budget_and_writes_few_rows() {
     );
     let (cluster, peak) = (cpu_ms(broker.pid()) - before, peak_mib(broker.pid()));
     let (commits, rows) =
-        (number("SELECT sum(commits) FROM ottla.life"), number("SELECT count(*) FROM ottla.segment"));
+        (number("SELECT sum(commits) FROM ottla.commit_count"), number("SELECT count(*) FROM ottla.segment"));
 
     let (single, gigabytes) = (single_cpu_ms(megabytes), megabytes as f64 / 1000.0);
     println!("{:.0} MB/s; peak memory {peak} MiB", megabytes as f64 / seconds);

@@ -215,6 +215,9 @@ pub enum AppendError {
     /// The disk is full. Writes succeed again as soon as there is free space.
     #[error("the disk of the data directory is full")]
     DiskFull,
+    /// Writes succeed again when the provider or the operator allows them.
+    #[error("the cluster's database is read-only, perhaps because its disk is almost full")]
+    ReadOnly,
     #[error("the partition has been deleted")]
     Deleted,
     /// The batch is too large for the store.
@@ -544,6 +547,11 @@ impl Ticket {
         ticket
     }
 
+    /// Whether [`now`](Self::now) would return a result.
+    pub fn is_done(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// The result, if it is known already.
     pub fn now(mut self) -> Option<Result<Appended, AppendError>> {
         self.0.try_recv().ok()
@@ -573,6 +581,17 @@ pub struct Delivery {
 /// Receives the [`Delivery`] of each commit that concerns a thread.
 pub type DeliveryReceiver = mpsc::UnboundedReceiver<Delivery>;
 
+/// When a broker passes a producer's batch on to the leader of its log.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Relaying {
+    /// The producer looks for the leader itself.
+    Never,
+    /// While the producer's metadata may be older than the last change of leader.
+    AfterMove,
+    /// The producer keeps to its zone.
+    Always,
+}
+
 /// The interface through which a thread appends. Appends through one appender keep their order.
 #[async_trait]
 pub trait Appender: Send + Sync {
@@ -588,6 +607,11 @@ pub trait Appender: Send + Sync {
 
     /// Like [`append`](Self::append), but relays the batch if another broker leads the log.
     fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        self.append(log, batch)
+    }
+
+    /// Like [`append`](Self::append), but the batch waits briefly while its log moves to another broker.
+    fn append_across_moves(&self, log: Arc<dyn Log>, batch: Produced, _relaying: Relaying) -> Ticket {
         self.append(log, batch)
     }
 

@@ -36,7 +36,10 @@ impl RefusedFor {
     /// `None` for the errors that belong to normal operation, such as a new leader or a fenced producer.
     pub fn of_append(error: &AppendError) -> Option<Self> {
         match error {
-            AppendError::DiskFull | AppendError::Unavailable | AppendError::Failed(_) => Some(Self::Storage),
+            AppendError::DiskFull
+            | AppendError::ReadOnly
+            | AppendError::Unavailable
+            | AppendError::Failed(_) => Some(Self::Storage),
             AppendError::TooLarge { .. } => Some(Self::Size),
             _ => None,
         }

@@ -503,6 +503,7 @@ fn a_failed_commit_returns_an_error() {
             if version < 4 { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { ErrorCode::KAFKA_STORAGE_ERROR };
         for (error, code) in [
             (AppendError::DiskFull, storage),
+            (AppendError::ReadOnly, storage),
             (AppendError::Failed("the disk broke".into()), storage),
             (AppendError::Deleted, unknown(version)),
             (AppendError::TooLarge { bytes: 2, limit: 1 }, ErrorCode::MESSAGE_TOO_LARGE),

@@ -56,7 +56,11 @@ impl Refusals {
     pub fn note(&mut self, log: LogId, sender: Option<Sender>, error: &AppendError) {
         if matches!(
             error,
-            AppendError::NotLeader | AppendError::Moved | AppendError::Unavailable | AppendError::DiskFull
+            AppendError::NotLeader
+                | AppendError::Moved
+                | AppendError::Unavailable
+                | AppendError::DiskFull
+                | AppendError::ReadOnly
         ) {
             self.insert(log, sender, Some(error.clone()), Some(AGE_MAX));
         }

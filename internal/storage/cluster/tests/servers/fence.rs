@@ -100,7 +100,9 @@ async fn a_frozen_connection_does_not_hold_up_the_fence() {
         write(&member, way, 1).await.unwrap();
         *freezer.left.lock() = Some((messages, bytes));
         let fence = async {
-            observer.until("SELECT node FROM broker FOR UPDATE SKIP LOCKED", "0").await;
+            observer
+                .until("SELECT node FROM broker JOIN commit_right USING (life) FOR UPDATE SKIP LOCKED", "0")
+                .await;
             let began = Instant::now();
             assert!(
                 within(PATIENCE, async || judge.meta.fence(member.incarnation, 0).await.unwrap()).await,

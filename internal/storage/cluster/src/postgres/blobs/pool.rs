@@ -180,11 +180,13 @@ impl Pooled {
             }
             end(&own, closed());
         });
+        let enter = session.link.schema.get().ok_or_else(closed)?.enter();
         // The lock lets a fence end this backend. Plans that were made for empty tables must stay quick for large ones.
         let setup = format!(
-            "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off; SET client_min_messages = warning;
-             SET enable_seqscan = off; SET enable_bitmapscan = off; SET max_parallel_workers_per_gather = 0;
-             SET idle_in_transaction_session_timeout = '20s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({})",
+            "{enter}; SET default_transaction_isolation = 'read committed'; SET jit = off; SET client_min_messages = warning;
+             SET enable_seqscan = off; SET enable_bitmapscan = off; SET max_parallel_workers_per_gather = 0; SET default_transaction_read_only = off;
+             SET plan_cache_mode = force_generic_plan;
+             SET idle_in_transaction_session_timeout = '20s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({} # current_setting('ottla.locks')::int)",
             session.incarnation.0
         );
         pooled.connection.client.batch_execute(&setup).await?;
@@ -233,9 +235,9 @@ pub(super) async fn count_primaries(link: &Link) -> usize {
 pub(super) async fn create_tables(connection: &Connection) -> Result<(), Lost> {
     let create = format!(
         "DO $create$ BEGIN
-             IF to_regclass('ottla.blob') IS NOT NULL THEN RETURN; END IF;
-             PERFORM pg_advisory_xact_lock(0, 0);
-             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'blob') THEN\n{}{} END IF;
+             IF to_regclass('blob') IS NOT NULL THEN RETURN; END IF;
+             PERFORM pg_advisory_xact_lock(current_setting('ottla.locks')::int, 0);
+             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'blob') THEN\n{}{} END IF;
          END $create$",
 include_str!("tables.sql"), reserve::create("reserve"));
     Ok(connection.client.batch_execute(&create).await?)

@@ -1,0 +1,25 @@
+//! Reports a database that is read-only or lacks its standby. The broker may have no incarnation meanwhile.
+
+use std::{convert::Infallible, time::Duration};
+
+use ottla_storage::conditions::Case;
+use tokio::time::sleep;
+
+use crate::{
+    conditions::causes::{NO_STANDBY, READ_ONLY},
+    shared::Shared,
+};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn report(shared: &Shared) -> Infallible {
+    let database = &shared.environment.database;
+    loop {
+        let read_only =
+            database.is_read_only().then(|| Case::of_broker(&"default_transaction_read_only is on"));
+        shared.conditions.set(&READ_ONLY, Vec::from_iter(read_only));
+        let standby = database.absent_standby().map(|why| Case::of_broker(&why));
+        shared.conditions.set(&NO_STANDBY, Vec::from_iter(standby));
+        sleep(INTERVAL).await;
+    }
+}
