@@ -10,6 +10,7 @@ A driver gets these variables:
   SIZE_LIMIT   the topic's limit if a value has more than 1,000,000 bytes, or else empty. Only clients with a lower limit use it.
   POOL         a file with the bytes that values are cut from
   PRODUCERS    the number of producers. Producer i sends the records from i * COUNT / PRODUCERS up to those of the next one.
+  PAUSE_MS     optional: a producer pauses this long before each record for partition 0. Only compat/leader-changes sets it.
   READERS      the partitions of each reader, such as `0,2;1,3`
 
 Record n goes to partition n % PARTITIONS. Its value is n in ten digits, and then the pool from n * SIZE % (length of the pool - SIZE).

@@ -14,6 +14,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Properties;
+import java.util.concurrent.locks.LockSupport;
 
 /** The driver for Kafka's Java client. load.py describes its variables and its output. */
 public class Load {
@@ -23,6 +24,7 @@ public class Load {
     private static final String TOPIC = getenv("TOPIC");
     private static final int SIZE = Integer.parseInt(getenv("SIZE"));
     private static final int PARTITIONS = Integer.parseInt(getenv("PARTITIONS"));
+    private static final long PAUSE_MS = Long.parseLong(getenv().getOrDefault("PAUSE_MS", "0"));
     private static byte[] pool;
 
     public static void main(String[] args) throws IOException {
@@ -50,6 +52,7 @@ public class Load {
         try (var producer = new KafkaProducer<>(settings, bytes, bytes)) {
             for (long number = first; number < end; number++) {
                 int partition = (int) (number % PARTITIONS);
+                if (partition == 0) LockSupport.parkNanos(PAUSE_MS * 1_000_000);
                 producer.send(
                         new ProducerRecord<>(TOPIC, partition, null, value(number)),
                         (written, error) -> {

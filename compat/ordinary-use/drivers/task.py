@@ -3,7 +3,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable
+import time
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NoReturn
 
@@ -14,6 +15,7 @@ COUNT, SIZE, PARTITIONS, PRODUCERS = (int(os.environ[it]) for it in ("COUNT", "S
 SHARES = [range(it * COUNT // PRODUCERS, (it + 1) * COUNT // PRODUCERS) for it in range(PRODUCERS)]
 READERS = [[int(it) for it in reader.split(",")] for reader in os.environ["READERS"].split(";")]
 POOL = Path(os.environ["POOL"]).read_bytes()
+PAUSE_SECONDS = int(os.environ.get("PAUSE_MS", 0)) / 1000
 # The length of the number at the start of each value.
 DIGITS = 10
 
@@ -21,6 +23,17 @@ DIGITS = 10
 def value(number: int) -> bytes:
     start = number * SIZE % (len(POOL) - SIZE)
     return b"%0*d" % (DIGITS, number) + POOL[start:start + SIZE - DIGITS]
+
+
+def pauses_before(number: int) -> bool:
+    return PAUSE_SECONDS > 0 and number % PARTITIONS == 0
+
+
+def paced(numbers: range) -> Iterator[int]:
+    for number in numbers:
+        if pauses_before(number):
+            time.sleep(PAUSE_SECONDS)
+        yield number
 
 
 def report(reader: int, records: Iterable[tuple[int, bytes]]) -> None:

@@ -27,7 +27,11 @@ async def main() -> None:
 
 async def produce(numbers: range) -> None:
     async with AIOKafkaProducer(**SETTINGS, compression_type=None if task.CODEC == "none" else task.CODEC) as producer:
-        deliveries = [await producer.send(task.TOPIC, task.value(it), partition=it % task.PARTITIONS) for it in numbers]
+        deliveries = []
+        for number in numbers:
+            if task.pauses_before(number):
+                await asyncio.sleep(task.PAUSE_SECONDS)
+            deliveries.append(await producer.send(task.TOPIC, task.value(number), partition=number % task.PARTITIONS))
         for delivery in deliveries:
             await delivery
 

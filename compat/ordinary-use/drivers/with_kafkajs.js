@@ -1,5 +1,6 @@
 // The driver for KafkaJS. load.py describes its variables and its output.
 const { readFileSync } = require("node:fs");
+const { setTimeout: sleep } = require("node:timers/promises");
 const { AssignerProtocol, CompressionCodecs, CompressionTypes, Kafka, Partitioners, logLevel } = require("kafkajs");
 
 const env = process.env;
@@ -36,11 +37,16 @@ function value(number) {
 
 // KafkaJS leaves batching to the program. A call has at most 1,000 records, 8 MB, and 500 KB or one record per partition.
 async function produce(producer, index) {
-  const step = Math.min(1000, Math.floor(8e6 / size), partitions * Math.max(1, Math.floor(5e5 / size)));
+  const records = env.PAUSE_MS ? partitions : 1000;
+  const step = Math.min(records, Math.floor(8e6 / size), partitions * Math.max(1, Math.floor(5e5 / size)));
   const end = Math.floor(((index + 1) * count) / producers);
+  let pause;
   for (let first = Math.floor((index * count) / producers); first < end; first += step) {
     const numbers = Array.from({ length: Math.min(step, end - first) }, (_, i) => first + i);
     const messages = numbers.map((number) => ({ partition: number % partitions, value: value(number) }));
+    // The pause overlaps the call, so a slow call is followed by the next one at once.
+    await pause;
+    if (env.PAUSE_MS) pause = sleep(Number(env.PAUSE_MS));
     await producer.send({ topic, compression, messages });
   }
   await producer.disconnect();

@@ -26,7 +26,7 @@ def main() -> None:
 def produce(numbers: range) -> None:
     limit = {"message.max.bytes": task.SIZE_LIMIT} if task.SIZE_LIMIT else {}
     producer = Producer(SETTINGS | limit | {"compression.type": task.CODEC})
-    for number in numbers:
+    for number in task.paced(numbers):
         while True:
             try:
                 producer.produce(task.TOPIC, task.value(number), partition=number % task.PARTITIONS, on_delivery=check_delivery)

@@ -53,6 +53,16 @@ pub(crate) static HTTP_DEFAULT_PORT_TAKEN: Cause = Cause {
     ends_after: None,
 };
 
+pub(crate) static ADDRESS_UNREACHABLE: Cause = Cause {
+    code: "address-unreachable",
+    severity: Severity::Warning,
+    what: "An advertised address of the broker does not work.",
+    why: "The broker leaves its partitions to the others.",
+    fix: "Wait for its DNS name or load balancer, or correct --advertise. If clients can reach it, set cluster.address.check.enable=false.",
+    command: None,
+    ends_after: None,
+};
+
 pub(crate) static LISTENERS_DIFFER: Cause = Cause {
     code: "listeners-differ",
     severity: Severity::Warning,

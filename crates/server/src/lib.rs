@@ -52,6 +52,7 @@ mod causes;
 mod certificates;
 #[doc(hidden)]
 pub mod cluster;
+mod cluster_address;
 mod cluster_listeners;
 pub mod config;
 mod declared_topics;

@@ -24,7 +24,7 @@ use rustix::process::{Resource, getrlimit};
 use tokio::runtime::Handle;
 
 use crate::{
-    Error, Kept, Listeners, MqttAddress, Parts, Secured, admin, cluster_listeners,
+    Error, Kept, Listeners, MqttAddress, Parts, Secured, admin, cluster_address, cluster_listeners,
     config::Config,
     declared_topics,
     http::{self, Http},
@@ -56,6 +56,7 @@ pub(crate) struct Running {
     broker: Option<Arc<Broker>>,
     group_owner: Option<JoinHandle<()>>,
     measuring: Option<JoinHandle<()>>,
+    address_tests: Option<JoinHandle<()>>,
     network: Option<ottla_network::Server>,
     mqtt: Handover,
 }
@@ -107,7 +108,9 @@ impl Running {
         let storage = Arc::<dyn Storage>::from(storage);
         (self.storage, self.cluster_thread) = (Some(storage.clone()), thread);
         let flags = http::bootstrap(&config, &kafka).flags("localhost");
-        let broker = start_engine(&mut config, &flags, authenticates, storage, clock, random).await?;
+        let broker = start_engine(&mut config, &flags, authenticates, storage.clone(), clock, random).await?;
+        let address_tests = cluster_address::follow(config.settings.node_id, storage, conditions.clone());
+        self.address_tests = Some(spawn(address_tests));
         if let Kept::InCluster { .. } = kept {
             let cluster = broker.ownership().peers();
             spawn(cluster_listeners::follow(config.settings.node_id, cluster.changes(), conditions.clone()));
@@ -166,9 +169,19 @@ impl Running {
     /// Answers pending requests, closes the storage, and ends all threads. It waits until every handle to the groups is dropped.
     /// `fault` is the reason if the storage has asked for the stop.
     pub(crate) async fn stop(self, fault: Option<String>) -> Result<(), Error> {
-        let Self { http, cluster_thread, storage, broker, group_owner, measuring, network, mqtt } = self;
+        let Self {
+            http,
+            cluster_thread,
+            storage,
+            broker,
+            group_owner,
+            measuring,
+            address_tests,
+            network,
+            mqtt,
+        } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
-        measuring.iter().for_each(JoinHandle::abort);
+        measuring.iter().chain(&address_tests).for_each(JoinHandle::abort);
         http.iter().for_each(HttpServer::stopping);
         mqtt.prepare().await;
         if let Some(broker) = broker {

@@ -28,6 +28,7 @@ func produceWithFranz(first, end int) {
 	client := franzClient(options...)
 	defer client.Close()
 	for number := first; number < end; number++ {
+		pauseBefore(number)
 		record := &kgo.Record{Topic: topic, Partition: int32(number % partitions), Value: value(number)}
 		client.Produce(context.Background(), record, func(_ *kgo.Record, err error) { check(err) })
 	}

@@ -60,6 +60,12 @@ func main() {
 	}
 }
 
+func pauseBefore(number int) {
+	if number%partitions == 0 && os.Getenv("PAUSE_MS") != "" {
+		time.Sleep(time.Duration(integer("PAUSE_MS")) * time.Millisecond)
+	}
+}
+
 func body(number int) []byte {
 	start := number * size % (len(pool) - size)
 	return pool[start : start+size-digits]

@@ -27,6 +27,7 @@ func produceWithSarama(first, end int) {
 	producer := must(sarama.NewAsyncProducer([]string{address}, config))
 	go func() {
 		for number := first; number < end; number++ {
+			pauseBefore(number)
 			producer.Input() <- &sarama.ProducerMessage{Topic: topic, Partition: int32(number % partitions), Value: sarama.ByteEncoder(value(number))}
 		}
 	}()

@@ -87,8 +87,6 @@ fn large_batches_stay_in_their_zones() {
     deployment.check_storage();
 
     let far = leaders(0).iter().position(|leader| *leader != 1).unwrap() as i32;
-    let refused = connect(0, "zone=none").call(9, &request(3, far, 0));
-    assert_eq!(refused.responses[0].partition_responses[0].error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     check_stand_in(connect(0, CLIENT_IDS[0]), far, batches.into());
 
     // A new producer changes from a relay to the leader while its first batch is pending.

@@ -12,6 +12,7 @@ mod http_workers;
 mod kafka;
 mod kafkajs;
 mod measured;
+mod moves;
 mod queue_retention;
 mod registry;
 mod relays;

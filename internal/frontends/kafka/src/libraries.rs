@@ -1,4 +1,4 @@
-//! Recognises the client libraries that recover from failures in their own ways. A wrong guess never costs records.
+//! Recognises the client libraries that recover from failures in their own ways. A wrong guess never costs a record that the broker has acknowledged.
 
 use ottla_protocol::ApiKey;
 
@@ -8,15 +8,35 @@ use crate::context::Context;
 const RETURNING: [&str; 5] =
     ["apache-kafka-java", "confluent-kafka-", "librdkafka", "ottla-client", "sarama"];
 
-/// The versions that KafkaJS 2 sends.
+/// The same for the libraries that repeat a refused batch at its new leader, in order and by default.
+const RETRYING: [&str; 5] = ["apache-kafka-java", "confluent-kafka-", "kgo", "librdkafka", "ottla-client"];
+
+/// The version of Produce that KafkaJS 2 sends.
+const KAFKAJS_PRODUCE: i16 = 7;
+/// The other versions that KafkaJS 2 sends.
 const KAFKAJS: [(ApiKey, i16); 3] =
     [(ApiKey::FETCH, 11), (ApiKey::FIND_COORDINATOR, 2), (ApiKey::LEAVE_GROUP, 3)];
 
 impl Context {
     /// Whether the client is known to return to the leader when its preferred replica is gone.
     pub(crate) fn returns_to_leader(&self) -> bool {
+        self.is_one_of(&RETURNING)
+    }
+
+    /// Whether the client is known to hide a change of leader from its application.
+    pub(crate) fn retries_at_new_leader(&self) -> bool {
+        self.is_one_of(&RETRYING)
+    }
+
+    /// Whether a producer looks like KafkaJS. That client confirms a failed batch without repeating it, if the new leader has
+    /// answered another part of the same `send()`.
+    pub(crate) fn may_skip_retries(&self, produce_version: i16) -> bool {
+        produce_version == KAFKAJS_PRODUCE && self.session.connection.names.lock().software.is_none()
+    }
+
+    fn is_one_of(&self, libraries: &[&str]) -> bool {
         let names = self.session.connection.names.lock();
-        names.software.as_ref().is_some_and(|name| RETURNING.iter().any(|it| name.starts_with(it)))
+        names.software.as_ref().is_some_and(|name| libraries.iter().any(|it| name.starts_with(it)))
     }
 
     /// Whether the client is known to split a batch that is too large, and to send the parts.

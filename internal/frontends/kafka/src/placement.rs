@@ -61,9 +61,11 @@ impl Context {
 }
 
 impl Placement {
-    /// The broker to which clients send changes of topics. Any other one would take them too.
+    /// The broker to which clients send changes of topics. Any other one would take them too, but one without shards
+    /// may be unreachable.
     pub(crate) fn controller(&self) -> i32 {
-        self.brokers.first().map_or(-1, |broker| broker.node_id)
+        let leads = |broker: &&Reachable| self.view.leaders.iter().any(|it| it.node == Some(broker.node_id));
+        self.brokers.iter().find(leads).or(self.brokers.first()).map_or(-1, |broker| broker.node_id)
     }
 
     /// The number of replicas to show for a topic that was created with this replication factor.

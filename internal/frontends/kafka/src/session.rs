@@ -88,6 +88,10 @@ pub(crate) struct Session {
     probation: Option<Arc<Probation>>,
     /// Whether the connection may have opened a session of a share group.
     pub(crate) has_share_sessions: Cell<bool>,
+    /// Whether the producer is sent to the new leader of a partition, instead of being relayed.
+    pub(crate) finds_leaders: Cell<bool>,
+    /// Whether a stopping broker must store the batches that it can no longer answer.
+    pub(crate) stores_late_batches: Cell<bool>,
     /// The zone in the latest client id, or else that of the client's network.
     pub(crate) named_zone: RefCell<Option<Rc<str>>>,
 }
@@ -118,6 +122,8 @@ impl Session {
             mechanism: Cell::new(None),
             ends_at: Cell::new(None),
             has_share_sessions: Cell::new(false),
+            finds_leaders: Cell::new(false),
+            stores_late_batches: Cell::new(false),
             named_zone: RefCell::new(None),
             early_requests: Cell::new(0),
             probation: probation.map(Arc::new),

@@ -248,9 +248,11 @@ impl Writer {
 
     /// Tells the client that nothing follows.
     pub async fn finish(&mut self) {
-        if let Half::Tls(stream) = &self.0 {
-            let _ = poll_fn(|context| Pin::new(&mut **stream.borrow_mut()).poll_shutdown(context)).await;
-        }
+        let shut_down = poll_fn(|context| match &mut self.0 {
+            Half::Plain(writer) => Pin::new(writer).poll_shutdown(context),
+            Half::Tls(stream) => Pin::new(&mut **stream.borrow_mut()).poll_shutdown(context),
+        });
+        let _ = shut_down.await;
     }
 }
 

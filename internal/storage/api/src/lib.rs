@@ -56,8 +56,8 @@ pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
     AppendError, Appended, Appender, BoxFuture, Delivery, DeliveryReceiver, EpochEnd, FileRange, FoundRecord,
-    Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Stamp,
-    Ticket, TicketSender, TimeQuery, log_deletion,
+    Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Relaying,
+    Stamp, Ticket, TicketSender, TimeQuery, log_deletion,
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
 pub use metrics::{

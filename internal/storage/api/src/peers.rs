@@ -20,6 +20,7 @@ pub enum PeerService {
     Writes = 1,
     Engine = 2,
     Http = 3,
+    Addresses = 4,
 }
 
 /// The reasons why a call has no answer.

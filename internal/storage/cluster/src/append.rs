@@ -27,7 +27,7 @@ pub(crate) struct Append {
     pub(crate) terms: Terms,
 }
 
-/// Further conditions for the batch of a producer that keeps to its zone.
+/// Further conditions for the batch of a producer that may use a relay.
 #[derive(Debug, Default)]
 pub(crate) struct Terms {
     /// The leader epoch that the relay has seen. In a later one, another owner may have appended the batches behind this one.

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use ottla_coordinator::transaction::Refusal;
 use ottla_records::{BatchHeader, ProducerInstance};
-use ottla_storage::{Appender, BoxFuture, Stamp, Ticket};
+use ottla_storage::{Appender, BoxFuture, Relaying, Stamp, Ticket};
 
 use super::{
     error::WriteError,
@@ -27,6 +27,8 @@ pub enum Reach {
     Led,
     /// All partitions: the broker relays a batch to its leader.
     Anywhere,
+    /// Also the partitions that are moving: the broker keeps a batch until the next leader takes it.
+    AcrossMoves(Relaying),
 }
 
 /// Appends the batches of one thread.
@@ -97,6 +99,7 @@ impl BatchAppender {
         }
         let ticket = match reach {
             Reach::Led => self.storage.append(log.clone(), produced),
+            Reach::AcrossMoves(relaying) => self.storage.append_across_moves(log.clone(), produced, relaying),
             Reach::Anywhere => self.storage.append_anywhere(log.clone(), produced),
         };
         Ok(match lock {

@@ -41,6 +41,8 @@ use crate::{
 const CLIENT_ID_SHOWN: usize = 100;
 /// How long the remaining responses may take after the connection has stopped reading.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
+/// How long a client may take to notice that the broker has closed its side.
+const LATE_REQUESTS: Duration = Duration::from_secs(1);
 
 /// The kind of [`Fault`] of a request to a broker that has lost its database.
 const OUT_OF_TOUCH: &str = "no database";
@@ -151,12 +153,18 @@ async fn exchange(
         let mut writing = pin!(as_own_holder(answers.write()));
         let read = {
             let mut requests = Requests::new(reader, context, limits);
+            let mut reading = pin!(requests.read(&queue));
             // The queue depends on this order.
             tokio::select! {
                 biased;
-                ended = requests.read(&queue) => ended,
+                ended = &mut reading => ended,
                 ended = &mut writing => return ended,
-                () = stopping => Ok(()),
+                () = stopping => {
+                    if context.session.stores_late_batches.get() {
+                        return Box::pin(store_late_batches(&queue, reading, writing)).await;
+                    }
+                    Ok(())
+                }
             }
         };
         queue.close();
@@ -177,6 +185,26 @@ async fn exchange(
     // franz-go takes an orderly close of a new connection for missing SASL, and fails its records. It retries after a reset.
     answers.into_stream().reset()?;
     Err(refusal)
+}
+
+/// Writes the last responses and closes that direction. Then starts the requests that the client sends until it notices.
+/// [KafkaJS](Context::may_skip_retries) may confirm their records without repeating them.
+async fn store_late_batches(
+    queue: &Queue,
+    reading: impl Future<Output = Result<(), Ended>>,
+    writing: impl Future<Output = Result<(), Ended>>,
+) -> Result<(), Ended> {
+    queue.close();
+    let _ = timeout(LAST_ANSWERS, writing).await;
+    let discarding = poll_fn(|_| {
+        while queue.try_pop().is_some() {}
+        Poll::Pending
+    });
+    tokio::select! {
+        biased;
+        ended = timeout(LATE_REQUESTS, reading) => ended.unwrap_or(Ok(())),
+        never = discarding => never,
+    }
 }
 
 /// Why a connection ended.

@@ -10,6 +10,7 @@
 
 mod copy;
 mod parts;
+mod reach;
 mod report;
 mod transaction;
 
@@ -17,7 +18,7 @@ use std::{iter, sync::Arc, vec};
 
 use bytes::Bytes;
 use ottla_engine::{
-    Reach, RefusedFor, Topic, Topics, WriteError,
+    RefusedFor, Topic, Topics, WriteError,
     records::Origin,
     rules::{Operation, ResourceKind},
     transactions::TransactionLock,
@@ -252,17 +253,14 @@ impl Producing {
     ) -> Option<Outcome> {
         let outcome = match self.check(context, topic, partition) {
             Ok((topic, batch)) => {
+                let reach = reach::of_batch(context, self.call, self.acks, topic, partition.index, batch);
                 let appended = match context.broker().writer().try_prepare(
                     topic,
                     partition.index,
                     batch,
                     Origin::Producer,
                 ) {
-                    Ok(prepared) => context.broker_handle.appender().append(
-                        prepared,
-                        self.lock(),
-                        reach(context, topic, partition.index),
-                    ),
+                    Ok(prepared) => context.broker_handle.appender().append(prepared, self.lock(), reach),
                     Err(WriteError::NeedsWorker) => return None,
                     Err(error) => Err(error),
                 };
@@ -316,7 +314,8 @@ impl Producing {
         if batch.size() > records.len() {
             appender.ready(batch.size()).await;
         }
-        let appended = appender.append(batch, self.lock(), reach(context, topic, partition.index));
+        let reach = reach::of_batch(context, self.call, self.acks, topic, partition.index, records);
+        let appended = appender.append(batch, self.lock(), reach);
         Ok(appended.map_err(|error| self.refuse(context, topic, partition.index, records, error)))
     }
 
@@ -387,14 +386,6 @@ impl Producing {
         self.to_name -= refusal.records.len();
         refusal
     }
-}
-
-/// Only a client of this broker's zone has its batches relayed. Any other one must look for the leader.
-///
-/// A client whose zone has just lost its brokers comes to the leader, but must not overtake its relayed batches either.
-fn reach(context: &Context, topic: &Topic, partition: i32) -> Reach {
-    let leads = || topic.partition(partition).is_some_and(|log| context.broker().ownership().leads(log));
-    if context.zone().is_some() || (context.has_zone() && leads()) { Reach::Anywhere } else { Reach::Led }
 }
 
 fn reply(context: &Context, call: Call, acks: i16, started: Vec<Started>) -> Result<Reply, RequestError> {

@@ -86,10 +86,6 @@ pub(crate) struct RelayQueue {
 }
 
 impl RelayQueue {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.unanswered.is_empty()
-    }
-
     /// The bytes of a staged batch need no memory after their upload.
     pub(crate) fn memory(&self) -> usize {
         let uploading: usize = self.stages.iter().map(|stage| stage.bytes).sum();

@@ -70,6 +70,7 @@ pub(super) async fn heartbeat(
         publish(shared, incarnation, &roster);
         // Its pending uploads would hold up a handover for ever.
         if condition == Condition::Withdrawn
+            && shared.bucket.is_failing()
             && roster.shards.iter().any(|(owner, _)| *owner == Some(incarnation.id))
             && roster.brokers.iter().any(|row| row.condition == Condition::Proven)
         {
@@ -149,5 +150,6 @@ fn publish(shared: &Shared, incarnation: &Incarnation, roster: &Arc<Roster>) {
         versions: Versions { incarnation: incarnation.id.0.cast_unsigned(), ..roster.versions },
         is_outdated: false,
     };
+    shared.moves.note_leaders(&view);
     shared.view.send_replace(Arc::new(view));
 }

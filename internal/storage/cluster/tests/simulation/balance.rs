@@ -20,12 +20,13 @@ struct Site {
     topic: TopicRow,
     brokers: SortedMap<i32, Broker>,
     interval: Duration,
+    balances: bool,
 }
 
 impl Site {
     async fn new(brokers: i32, interval: Duration) -> Self {
         let (cluster, topic) = cluster(12).await;
-        let mut site = Self { cluster, topic, brokers: SortedMap::new(), interval };
+        let mut site = Self { cluster, topic, brokers: SortedMap::new(), interval, balances: true };
         for id in 1..=brokers {
             site.start(id, true).await;
         }
@@ -37,8 +38,10 @@ impl Site {
     }
 
     async fn start(&mut self, id: i32, is_new_release: bool) {
-        let (host, options) =
-            (self.cluster.host(), Options { balance_interval: self.interval, ..options(id) });
+        let (host, options) = (
+            self.cluster.host(),
+            Options { balance_interval: self.interval, balances: self.balances, ..options(id) },
+        );
         host.set_answers_calls(is_new_release);
         self.brokers.insert(id, Broker::on(host, &self.topic, options).await.unwrap());
         self.await_owners(millis(100)).await;
@@ -178,4 +181,17 @@ async fn other_partitions_make_space_for_the_shards_of_mqtt() {
     let before = site.leaders();
     site.start(3, true).await;
     assert_eq!((&site.leaders()[..4], site.led(|_| 1)), (&before[..4], vec![4; 3]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_balancing_only_starts_and_stops_move_partitions() {
+    let mut site = Site::new(3, INTERVAL).await;
+    site.balances = false;
+    site.stop(1).await;
+    site.start(1, true).await;
+    let first = site.leaders();
+    site.consume(20, |it| if first[it].0 == 2 { 8 } else { 1 }).await;
+    assert_eq!(site.leaders(), first);
+    site.start(4, true).await;
+    assert_eq!(site.led(|_| 1), [3; 4]);
 }

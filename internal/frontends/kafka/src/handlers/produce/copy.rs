@@ -73,7 +73,7 @@ fn append(
         let origin = Origin::Mirror { is_first: prepared.is_empty() };
         prepared.push(context.broker().writer().try_prepare(topic, partition, batch.bytes(), origin)?);
     }
-    let reach = reach(context, topic, partition);
+    let reach = reach::in_zone(context, topic, partition);
     prepared.into_iter().map(|batch| context.broker_handle.appender().append(batch, None, reach)).collect()
 }
 

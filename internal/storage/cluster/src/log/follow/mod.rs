@@ -154,6 +154,7 @@ impl Shared {
         let failed_at = self.follower.table.lock().failed_at.get(&leader).copied();
         failed_at.is_none_or(|at| at.elapsed() >= REFUSAL_TIME)
             && !self.bucket.is_failing()
+            && !*self.is_unreachable.lock()
             && *self.stop_phase.borrow() == StopPhase::Serving
     }
 

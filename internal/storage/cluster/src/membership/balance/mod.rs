@@ -86,6 +86,9 @@ async fn plan(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, 
         let is_changed = std::mem::replace(&mut noted, seen.clone()) != seen;
         let plan = if is_changed && planner.note_brokers(&targets) {
             Some(planner.scale(&targets, &meta.partitions().await?))
+        } else if !shared.options.balances {
+            due = Instant::now() + interval;
+            None
         } else if Instant::now() >= due {
             settled_checks =
                 if owners == roster.shards { SETTLING_CHECKS.min(settled_checks + 1) } else { 0 };

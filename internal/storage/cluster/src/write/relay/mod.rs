@@ -4,6 +4,7 @@
 //! 2. `sender` *stages* large batches: it uploads them as they are. It then calls their owners. Small batches travel in the call.
 //! 3. `receiver` downloads the staged batches on the owner, and appends them like any others.
 //!
+//! `detour` keeps the batches of a moving shard, and repeats them until its next owner takes them.
 //! `admin` passes on the other requests that clients send to a leader. `intake::first_batches` keeps the order of a producer that
 //! changes relays before its log knows it.
 //!
@@ -13,6 +14,7 @@
 //! - An owner never waits for memory that only another broker can free.
 
 mod admin;
+mod detour;
 mod queue;
 mod receiver;
 mod sender;

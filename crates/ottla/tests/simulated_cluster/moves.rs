@@ -1,0 +1,97 @@
+//! What clients see of a partition that has moved, of a broker that stops, and of a new broker.
+
+use std::{net::TcpListener, thread, time::Duration};
+
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        api_versions::ApiVersionsRequest,
+        metadata::MetadataRequest,
+        produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+    },
+};
+use ottla_simulator::simulate;
+use ottla_storage::{Node, SHARDS};
+use ottla_storage_cluster::Options;
+use ottla_testing_internal::TestClient;
+
+use super::{
+    followers::start,
+    relays::batch_at,
+    site::{Site, until},
+};
+
+/// The version that KafkaJS sends.
+const VERSION: i16 = 7;
+
+fn request(bytes: usize) -> ProduceRequest {
+    let partition_data =
+        vec![PartitionProduceData { records: batch_at(0, bytes).into(), ..Default::default() }];
+    let topic_data = vec![TopicProduceData { name: "orders".into(), partition_data, ..Default::default() }];
+    ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() }
+}
+
+fn produce(client: &mut TestClient, bytes: usize) -> Result<i64, ErrorCode> {
+    let answer = client.call(VERSION, &request(bytes)).responses.remove(0).partition_responses.remove(0);
+    if answer.error_code.is_none() { Ok(answer.base_offset) } else { Err(answer.error_code) }
+}
+
+#[test]
+fn a_broker_relays_for_old_metadata_unless_a_retry_is_safe_and_cheaper() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [_leader, other] = &start(&site, "cluster.balance.enable=false");
+        let (mut client, refused) = (other.kafka.client(), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        assert_eq!([1, 100_000].map(|bytes| produce(&mut client, bytes)), [Ok(0), Ok(1)]);
+        let (client_software_name, client_software_version) = ("librdkafka".into(), "2.8.0".into());
+        client.call(
+            3,
+            &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() },
+        );
+        assert_eq!([1, 100_000, 1].map(|bytes| produce(&mut client, bytes)), [Ok(2), refused, refused]);
+    });
+}
+
+#[test]
+fn a_stopping_broker_stores_a_batch_that_kafkajs_sends_too_late() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [leader, heir] = start(&site, "cluster.balance.enable=false");
+        let mut client = leader.kafka.client();
+        assert_eq!(produce(&mut client, 1), Ok(0));
+        let stopping = thread::spawn(move || drop(leader));
+        client.expect_close();
+        let _ = client.send(VERSION, &request(1));
+        stopping.join().unwrap();
+        assert_eq!(produce(&mut heir.kafka.client(), 1), Ok(2));
+    });
+}
+
+/// Sends a broker's clients to this socket.
+fn behind(balancer: &TcpListener, mut node: Node) -> Options {
+    node.endpoints[0].port = balancer.local_addr().unwrap().port();
+    Options::new(node)
+}
+
+#[test]
+fn a_new_broker_waits_for_its_address_unless_it_reaches_no_broker() {
+    for reaches_others in [true, false] {
+        simulate(1, move |_| {
+            let (site, balancer) = (Site::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+            balancer.set_nonblocking(true).unwrap();
+            let old =
+                site.join(2, &[], |it| if reaches_others { Options::new(it) } else { behind(&balancer, it) });
+            let new = site.join(1, &[], |it| Options { is_unreachable: true, ..behind(&balancer, it) });
+            let is_reported = || !new.kafka.measured("address-unreachable").is_empty();
+            // The load balancer has no target yet, and closes each connection.
+            for _ in 0..250 {
+                drop(balancer.accept());
+                thread::park_timeout(Duration::from_millis(20));
+            }
+            let controller = old.kafka.client().call(12, &MetadataRequest::default()).controller_id;
+            let expected = if reaches_others { (0, true, 2) } else { (SHARDS / 2, false, 1) };
+            assert_eq!((new.shards(), is_reported(), controller), expected);
+            until(|| new.shards() == SHARDS / 2 && !is_reported());
+        });
+    }
+}

@@ -1,0 +1,102 @@
+//! Keeps partitions away from a starting broker until its advertised addresses work.
+//!
+//! A test only opens a connection. So it needs no credentials, and works before the broker serves its bound sockets.
+//! A failure counts only if another broker's address of the same listener works: some networks let only clients through.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_lean::task::spawn;
+use ottla_storage::{
+    Cluster, Endpoint, Node, PeerCall, PeerService, Storage,
+    conditions::{Case, Conditions},
+};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+
+use crate::causes::ADDRESS_UNREACHABLE;
+
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// How long a connection must stay open. A load balancer without a target may accept it, and then close it.
+const OPEN_MIN: Duration = Duration::from_millis(250);
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+const TEST_PAUSE: Duration = Duration::from_secs(1);
+/// How many other brokers a test compares with.
+const COMPARED_MAX: usize = 5;
+
+/// The addresses of a broker that fail, although those of other brokers work.
+pub(crate) async fn failing(own: &[Endpoint], others: &[Node]) -> Vec<Endpoint> {
+    if others.is_empty() {
+        return Vec::new();
+    }
+    let compared = others.iter().take(COMPARED_MAX).flat_map(|node| &node.endpoints);
+    let (good, compared) = tokio::join!(working(own.to_vec()), working(compared.cloned().collect()));
+    let fails =
+        |own: &&Endpoint| !good.contains(own) && compared.iter().any(|it| it.listener == own.listener);
+    own.iter().filter(fails).cloned().collect()
+}
+
+/// Tests this broker's addresses until they work, and those of the brokers that ask for it.
+pub(crate) async fn follow(id: i32, storage: Arc<dyn Storage>, conditions: Conditions) {
+    if let Some(cluster) = storage.cluster() {
+        tokio::join!(await_own(id, cluster, &conditions), answer_others(cluster));
+    }
+}
+
+async fn await_own(id: i32, cluster: &dyn Cluster, conditions: &Conditions) {
+    // The addresses that have failed, and have not worked since.
+    let mut unproven = Vec::new();
+    for round in 0.. {
+        if unproven.is_empty() && !cluster.is_unreachable() {
+            return;
+        }
+        let (own, others): (Vec<_>, Vec<_>) =
+            cluster.view().nodes.iter().cloned().partition(|it| it.id == id);
+        if let ([], [own]) = (&unproven[..], &own[..]) {
+            unproven = failing(&own.endpoints, &others).await;
+        }
+        let good = working(unproven.clone()).await;
+        unproven.retain(|it| !good.contains(it));
+        // Some load balancers do not connect a machine to itself. The other brokers take turns, because old ones cannot help.
+        if !unproven.is_empty() && !others.is_empty() {
+            let other = others[round % others.len()].id;
+            let answer = cluster.ask(other, PeerService::Addresses, Default::default(), ANSWER_MAX).await;
+            let names = Vec::from_iter(answer.iter().flat_map(|it| it.split(|byte| *byte == b',')));
+            unproven.retain(|it| !names.contains(&it.listener.as_bytes()));
+        }
+        cluster.set_unreachable(!unproven.is_empty() && !others.is_empty());
+        let case =
+            |it: &Endpoint| Case::new(&it.listener, &format!("{}:{} takes no connections", it.host, it.port));
+        conditions.set(&ADDRESS_UNREACHABLE, unproven.iter().map(case).collect());
+        sleep(TEST_PAUSE).await;
+    }
+}
+
+/// An answer has the names of the caller's listeners that work, with commas between them.
+async fn answer_others(cluster: &dyn Cluster) {
+    let mut calls = cluster.serve(PeerService::Addresses);
+    while let Some(PeerCall { from, answer, .. }) = calls.recv().await {
+        let endpoints = cluster.view().node(from).map(|node| node.endpoints.clone()).unwrap_or_default();
+        spawn(async move {
+            let listeners = Vec::from_iter(working(endpoints).await.into_iter().map(|it| it.listener));
+            let _ = answer.send(listeners.join(",").into());
+        });
+    }
+}
+
+/// Tests addresses side by side, and returns those that work.
+async fn working(endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
+    let test = |endpoint: Endpoint| {
+        spawn(async move {
+            let connect = TcpStream::connect((endpoint.host.as_str(), endpoint.port));
+            let stream = timeout(CONNECT_MAX, connect).await.ok()?.ok()?;
+            timeout(OPEN_MIN, stream.peek(&mut [0])).await.is_err().then_some(endpoint)
+        })
+    };
+    let mut found = Vec::new();
+    for test in Vec::from_iter(endpoints.into_iter().map(test)) {
+        found.extend(test.await.ok().flatten());
+    }
+    found
+}

@@ -1,0 +1,250 @@
+//! Hides the move of a shard from producers. A *detour* keeps the shard's batches, in order, until an owner has taken them.
+//!
+//! Invariants:
+//! - A batch is repeated only after [`AppendError::NotLeader`], which means that it is not stored, and only if all later ones
+//!   got that answer too.
+//! - Several batches are relayed at once only to an owner that has loaded the shard. Otherwise it could refuse the first batch,
+//!   and take the second.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream::FuturesOrdered};
+use ottla_records::LeaderEpoch;
+use ottla_storage::{AppendError, Appended, Leader, Produced, Relaying, Sender, Shard, Ticket};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    append::{APPEND_BYTES, Terms},
+    content::Opened,
+    intake::SMALL_BYTES_MAX,
+    meta::Condition,
+    moves::{KeptBatch, ShardMove},
+    shared::Shared,
+};
+
+/// How long a client may have old metadata. By default, sarama renews it after ten minutes, and most others after five.
+const OLD_METADATA_MAX: Duration = Duration::from_secs(11 * 60);
+/// How long batches wait for a shard that nobody serves. They delay all later answers of their connections.
+const STALL_MAX: Duration = Duration::from_secs(5);
+/// How long one batch waits, even if its shard moves again and again.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The next step for a batch.
+enum Route {
+    Append(Terms),
+    Relay(Leader),
+    Wait,
+    Refuse,
+}
+
+impl Shared {
+    /// See [`Appender::append_across_moves`](ottla_storage::Appender::append_across_moves).
+    pub(crate) fn append_across_moves(
+        self: &Arc<Self>,
+        appender: usize,
+        log: &Arc<Opened>,
+        batch: Produced,
+        relaying: Relaying,
+    ) -> Ticket {
+        let shard = Shard::of_log(log.id);
+        let (route, has_detour) = {
+            let mut moved = self.moves.of(shard);
+            (self.route(&mut moved, log, &batch, relaying), moved.detour.is_some())
+        };
+        match route {
+            Route::Append(terms) if !has_detour => {
+                if let Some(ticket) = self.try_append(Some(appender), log, &batch, terms) {
+                    return ticket;
+                }
+            }
+            Route::Refuse => return self.refuse_relay(log.id, &batch, AppendError::NotLeader),
+            _ => {}
+        }
+        // The copy frees the frame of the request.
+        let batch = Produced { bytes: Bytes::copy_from_slice(&batch.bytes), ..batch };
+        self.state.lock().intake.received_bytes += memory_of(&batch);
+        let (ticket, answer) = Ticket::new();
+        let kept = KeptBatch { log: log.clone(), batch, relaying, arrived_at: Instant::now(), ticket };
+        let _ = self.moves.of(shard).detour.get_or_insert_with(|| Detour::start(self, shard)).send(kept);
+        answer
+    }
+
+    fn route(&self, moved: &mut ShardMove, log: &Opened, batch: &Produced, relaying: Relaying) -> Route {
+        let may_relay = match relaying {
+            Relaying::Never => false,
+            Relaying::AfterMove => moved.moved_at.is_some_and(|at| at.elapsed() < OLD_METADATA_MAX),
+            Relaying::Always => true,
+        };
+        let (shard, state) = (Shard::of_log(log.id), self.state.lock());
+        if state.served.contains(shard) || log.is_deleted.load(Ordering::SeqCst) {
+            moved.stalled_since = None;
+            let must_upload = relaying == Relaying::Always && batch.bytes.len() > SMALL_BYTES_MAX;
+            return Route::Append(Terms { may_overtake: may_relay, must_upload, ..Terms::default() });
+        }
+        let has_withdrawn = state.served.is_empty() && self.bucket.is_failing();
+        let Some(incarnation) = state.incarnation.clone().filter(|_| !has_withdrawn) else {
+            return Route::Refuse;
+        };
+        let is_held = state.shards[shard.index()].is_some();
+        drop(state);
+        let leader = self.view.borrow().leader(shard);
+        let all_stop =
+            || incarnation.roster.borrow().brokers.iter().all(|row| row.condition == Condition::Stopping);
+        match leader.node.filter(|node| !is_held && *node != self.options.node.id) {
+            Some(owner) if may_relay && self.peers.answers_calls(owner) => Route::Relay(leader),
+            None if moved.stalled_since.is_none_or(|it| it.elapsed() < STALL_MAX) && !all_stop() => {
+                Route::Wait
+            }
+            _ => Route::Refuse,
+        }
+    }
+
+    /// Appends to a log of this broker. `None` if a handover has just begun.
+    fn try_append(
+        &self,
+        appender: Option<usize>,
+        log: &Opened,
+        batch: &Produced,
+        terms: Terms,
+    ) -> Option<Ticket> {
+        let ticket = self.append_on_terms(appender, log, batch, terms);
+        if !ticket.is_done() || self.state.lock().epoch(log.id).is_some() {
+            return Some(ticket);
+        }
+        ticket.now().filter(|result| *result != Err(AppendError::NotLeader)).map(Ticket::done)
+    }
+}
+
+fn memory_of(batch: &Produced) -> usize {
+    batch.bytes.len() + APPEND_BYTES
+}
+
+/// The task that delivers the kept batches of one shard.
+struct Detour {
+    shared: Arc<Shared>,
+    shard: Shard,
+    batches: VecDeque<KeptBatch>,
+    /// The answers for the first batches, and the epoch in which they were relayed.
+    relayed: FuturesOrdered<Ticket>,
+    epoch: Option<LeaderEpoch>,
+}
+
+impl Detour {
+    fn start(shared: &Arc<Shared>, shard: Shard) -> mpsc::UnboundedSender<KeptBatch> {
+        let (sender, arriving) = mpsc::unbounded_channel();
+        let detour = Self {
+            shared: shared.clone(),
+            shard,
+            batches: VecDeque::new(),
+            relayed: FuturesOrdered::new(),
+            epoch: None,
+        };
+        (shared.environment.spawn)(Box::pin(detour.run(arriving)));
+        sender
+    }
+
+    async fn run(mut self, mut arriving: mpsc::UnboundedReceiver<KeptBatch>) {
+        while self.refill(&mut arriving) {
+            while self.send_next().is_some() {}
+            if self.relayed.is_empty() {
+                self.pause().await;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                Some(result) = self.relayed.next() => self.settle(result).await,
+                kept = arriving.recv() => self.batches.extend(kept),
+            }
+        }
+    }
+
+    /// Takes the new batches. Ends the detour, and returns false, if no batch is left.
+    fn refill(&mut self, arriving: &mut mpsc::UnboundedReceiver<KeptBatch>) -> bool {
+        let mut moved = self.shared.moves.of(self.shard);
+        self.batches.extend(std::iter::from_fn(|| arriving.try_recv().ok()));
+        moved.detour.take_if(|_| self.batches.is_empty()).is_none()
+    }
+
+    /// Appends, relays or refuses the next batch. `None` if there is none, or it must wait.
+    fn send_next(&mut self) -> Option<()> {
+        let KeptBatch { log, batch, relaying, .. } = self.batches.get(self.relayed.len())?;
+        let (route, loaded_epoch) = {
+            let mut moved = self.shared.moves.of(self.shard);
+            (self.shared.route(&mut moved, log, batch, *relaying), moved.loaded_epoch)
+        };
+        let is_first = self.relayed.is_empty();
+        match route {
+            Route::Relay(leader) if is_first || loaded_epoch == Some(leader.epoch) => {
+                self.epoch = Some(leader.epoch);
+                self.relayed.push_back(self.shared.relay_to(leader, log.id, batch));
+            }
+            Route::Append(terms) if is_first => {
+                // The log keeps the order from here on, so the detour can end before the answer comes.
+                let answer = self.shared.try_append(None, log, batch, terms)?;
+                let ticket = self.pop()?.ticket;
+                (self.shared.environment.spawn)(Box::pin(async { drop(ticket.send(answer.await)) }));
+            }
+            Route::Refuse if is_first => self.answer(Err(AppendError::NotLeader)),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Handles the owner's answer for the first batch.
+    async fn settle(&mut self, first: Result<Appended, AppendError>) {
+        if first != Err(AppendError::NotLeader) {
+            self.answer(first);
+            let mut moved = self.shared.moves.of(self.shard);
+            (moved.loaded_epoch, moved.stalled_since) = (self.epoch, None);
+            return;
+        }
+        self.shared.moves.of(self.shard).loaded_epoch = None;
+        let mut refused = 1;
+        while let Some(result) = self.relayed.next().await {
+            if result == first {
+                refused += 1;
+            } else {
+                (0..std::mem::take(&mut refused)).for_each(|_| self.answer(first.clone()));
+                self.answer(result);
+            }
+        }
+        self.pause().await;
+    }
+
+    /// Waits before the next attempt, or refuses all batches if the time is up.
+    async fn pause(&mut self) {
+        let Some(arrived_at) = self.batches.front().map(|kept| kept.arrived_at) else { return };
+        let stalled_since = *self.shared.moves.of(self.shard).stalled_since.get_or_insert_with(Instant::now);
+        if stalled_since.elapsed() < STALL_MAX && arrived_at.elapsed() < WAIT_MAX {
+            sleep(RETRY_PAUSE).await;
+        } else {
+            (0..self.batches.len()).for_each(|_| self.answer(Err(AppendError::NotLeader)));
+        }
+    }
+
+    /// Answers the producer of the first batch.
+    fn answer(&mut self, result: Result<Appended, AppendError>) {
+        let Some(KeptBatch { log, batch, ticket, .. }) = self.pop() else { return };
+        if let Err(error) = &result {
+            self.shared.state.lock().intake.refusals.note(log.id, Sender::of(&batch.header), error);
+        }
+        // The connection may be gone.
+        let _ = ticket.send(result);
+    }
+
+    fn pop(&mut self) -> Option<KeptBatch> {
+        let kept = self.batches.pop_front()?;
+        self.shared.state.lock().intake.received_bytes -= memory_of(&kept.batch);
+        self.shared.progress.notify_waiters();
+        Some(kept)
+    }
+}
