@@ -19,8 +19,8 @@ use crate::{
 /// The length of each chunk but an object's last. With its key, it just fits into a page. This is part of the format.
 const CHUNK_BYTES: usize = 8000;
 /// How many bytes one statement inserts, and how many statements are pending.
-const STATEMENT_BYTES: usize = 16 * CHUNK_BYTES;
-const STATEMENTS: usize = 4;
+const STATEMENT_BYTES: usize = 32 * CHUNK_BYTES;
+const STATEMENTS: usize = 3;
 /// A longer read gets its memory as the chunks arrive.
 const RESERVED_BYTES_MAX: u64 = 32 << 20;
 /// A transaction deletes objects until they have this size.
@@ -52,19 +52,27 @@ pub(super) async fn store(
         ),
     };
     let insert = format!(
-        "INSERT INTO {table} SELECT $1, ($2 + at) / {CHUNK_BYTES}, substr($3::bytea, at + 1, {CHUNK_BYTES})
-         FROM generate_series(0, length($3::bytea) - 1, {CHUNK_BYTES}) at"
+        "INSERT INTO {table} SELECT $1, ($2 + at) / {CHUNK_BYTES}, substr($3, at + 1, {CHUNK_BYTES})
+         FROM generate_series(0, length($3) - 1, {CHUNK_BYTES}) at"
     );
-    let types = [Type::TEXT, Type::INT8];
-    let (_, insert) =
-        tokio::try_join!(biased; connection.query(&row), client.prepare_typed(&insert, &types))?;
-    client.query_typed(&format!("DELETE FROM {table} WHERE key = $1"), &[(&key, Type::TEXT)]).await?;
+    let delete = format!("DELETE FROM {table} WHERE key = $1");
     let (insert, key, bytes) = (&insert, &key, &bytes);
     let parts = stream::iter((0..bytes.len()).step_by(STATEMENT_BYTES)).map(|at| async move {
         let part = bytes.extract(at..bytes.len().min(at + STATEMENT_BYTES)).unwrap_or_default();
-        client.execute(insert, &[key, &(at as i64), &&part[..]]).await.map(drop)
+        let (at, part) = (at as i64, &part[..]);
+        client
+            .query_typed(insert, &[(key, Type::TEXT), (&at, Type::INT8), (&part, Type::BYTEA)])
+            .await
+            .map(drop)
     });
-    parts.buffered(STATEMENTS).try_collect::<()>().await?;
+    // With this one prepared, each statement is sent when it is first polled.
+    connection.prepare(row.text).await?;
+    tokio::try_join!(
+        biased;
+        connection.query(&row),
+        async { client.query_typed(&delete, &[(key, Type::TEXT)]).await },
+        parts.buffered(STATEMENTS).try_collect::<()>(),
+    )?;
     Ok(connection.client.batch_execute("COMMIT").await?)
 }
 
