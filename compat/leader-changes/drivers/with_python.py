@@ -21,7 +21,9 @@ def with_kafka_python(numbers: Iterable[int]) -> None:
 def with_pykafka(numbers: Iterable[int]) -> None:
     from pykafka import KafkaClient
 
-    client = KafkaClient(hosts=task.ADDRESS)
+    # It asks only its bootstrap brokers for metadata, so it needs several.
+    brokers = KafkaClient(hosts=task.ADDRESS).brokers.values()
+    client = KafkaClient(hosts=",".join(f"{it.host.decode()}:{it.port}" for it in brokers))
     with client.topics[task.TOPIC].get_producer(delivery_reports=True, linger_ms=100) as producer:
         for _ in [producer.produce(task.value(it)) for it in numbers]:
             if error := producer.get_delivery_report()[1]:
