@@ -18,7 +18,10 @@ use super::Failure;
 use crate::{
     meta::Lost,
     objects::IncarnationId,
-    postgres::connection::{Connection, durably, sql},
+    postgres::{
+        additions::{Addition, with_inherited_rights},
+        connection::{Connection, durably, sql},
+    },
 };
 
 /// How many tables there are besides the old one. The set is fixed, because a dump fails if a table disappears, and logical
@@ -61,8 +64,11 @@ pub(super) async fn is_upgraded(connection: &Connection) -> Result<bool, Failure
     Ok(!connection.query(&sql!("SELECT WHERE to_regclass('chunk_table') IS NOT NULL")).await?.is_empty())
 }
 
-/// Adds the tables, and keeps older brokers out. Does nothing while such a broker is there, the disk is full, or a lock is busy.
+/// Adds the tables if that is allowed, and keeps older brokers out. Does nothing while such a broker is there, the disk is full, or a lock is busy.
 pub(super) async fn upgrade(connection: &Connection, me: IncarnationId) -> Result<(), Failure> {
+    if !Addition::Chunks.is_allowed(connection).await? {
+        return Ok(());
+    }
     // Creating the tables takes the most time, and blocks nobody. So it has a transaction of its own.
     let create = format!(
         "IF to_regclass('chunk_1') IS NOT NULL THEN RETURN; END IF;
@@ -83,7 +89,7 @@ pub(super) async fn upgrade(connection: &Connection, me: IncarnationId) -> Resul
          INSERT INTO chunk_table SELECT number, CASE number WHEN 0 THEN 'closed' ELSE 'free' END FROM generate_series(0, {TABLES}) number;",
         include_str!("layout.sql")
     );
-    for step in [create, switch] {
+    for step in [create, switch].map(|step| with_inherited_rights(&step)) {
         let guarded = format!(
             "IF {HAS_OLD_BROKER} OR to_regclass('reserve') IS NULL OR to_regclass('chunk_table') IS NOT NULL THEN RETURN; END IF;
              {step}"

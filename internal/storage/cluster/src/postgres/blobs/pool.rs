@@ -24,6 +24,7 @@ use crate::{
     meta::Lost,
     postgres::{
         Link,
+        additions::with_inherited_rights,
         connection::{Connection, Ending, end, sql},
         session::{CALL_MAX, Session, too_slow},
     },
@@ -237,9 +238,10 @@ pub(super) async fn create_tables(connection: &Connection) -> Result<(), Lost> {
         "DO $create$ BEGIN
              IF to_regclass('blob') IS NOT NULL THEN RETURN; END IF;
              PERFORM pg_advisory_xact_lock(current_setting('ottla.locks')::int, 0);
-             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'blob') THEN\n{}{} END IF;
+             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'blob') THEN {} END IF;
          END $create$",
-include_str!("tables.sql"), reserve::create("reserve"));
+        with_inherited_rights(&[include_str!("tables.sql"), &reserve::create("reserve")].concat())
+    );
     Ok(connection.client.batch_execute(&create).await?)
 }
 

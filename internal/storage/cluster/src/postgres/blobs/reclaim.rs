@@ -60,7 +60,9 @@ pub(super) async fn round(
         }
     }
     let objects = tables.iter().map(|it| it.objects).sum::<i64>();
-    Ok(PAUSE + PAUSE_PER_OBJECT * u32::try_from(objects).unwrap_or(u32::MAX))
+    // Running uploads often delay a truncation until the next round.
+    let pause = if has_empty { PAUSE / 2 } else { PAUSE };
+    Ok(pause + PAUSE_PER_OBJECT * u32::try_from(objects).unwrap_or(u32::MAX))
 }
 
 async fn close(connection: &Connection, me: IncarnationId, Table(number): Table) -> Result<(), Failure> {

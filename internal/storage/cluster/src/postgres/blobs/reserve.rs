@@ -12,12 +12,13 @@ use super::{
 use crate::{
     meta::Lost,
     postgres::{
+        additions::with_inherited_rights,
         connection::{Connection, sql},
         session::Session,
     },
 };
 
-/// The reserve has an eighth of the pages with records, within these limits.
+/// The reserve has 1/32 of the pages with records, within these limits.
 const PAGES_MIN: i64 = 512;
 const PAGES_MAX: i64 = 65_536;
 /// How many pages one statement adds. A release must wait for it.
@@ -55,7 +56,7 @@ pub(super) async fn keep(session: &Arc<Session>) -> Result<(), Failure> {
         "SELECT (coalesce(sum(size), 0)::bigint + pg_table_size('object')) / 8192 FROM (SELECT size FROM blob LIMIT 20000) sample"
     );
     let records: i64 = session.read(records).await?.first().map_or(0, |row| row.get(0));
-    let wanted = (records / 8).clamp(PAGES_MIN, PAGES_MAX);
+    let wanted = (records / 32).clamp(PAGES_MIN, PAGES_MAX);
     let (pool, me) = (Pool::new(1), session.incarnation);
     match reserved {
         Some(reserved) if reserved >= wanted / 8 * 7 => Ok(()),
@@ -87,8 +88,7 @@ async fn grow(connection: &Connection, mut pages: i64) -> Result<(), Failure> {
 async fn renew(connection: &Connection, pages: i64) -> Result<(), Failure> {
     let tables =
         [("reserve", pages), ("margin", pages / 4)].map(|(table, pages)| create(table) + &fill(table, pages));
-    Ok(connection
-        .client
-        .batch_execute(&(tables.concat() + "DROP TABLE margin; SELECT pg_notify(current_schema(), '')::text"))
-        .await?)
+    let create = with_inherited_rights(&(tables.concat() + "DROP TABLE margin;"));
+    let renew = format!("DO $$ BEGIN {create} PERFORM pg_notify(current_schema(), ''); END $$");
+    Ok(connection.client.batch_execute(&renew).await?)
 }
