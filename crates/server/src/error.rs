@@ -169,7 +169,7 @@ fn data_advice(error: &io::Error) -> &'static str {
 fn join_advice(error: &JoinError) -> &'static str {
     match error {
         JoinError::Database(lost)
-            if ["pooler", "former primary", "a backup", "is full", "search_path"]
+            if ["pooler", "former primary", "a backup", "is full", "search_path", "to the URL"]
                 .iter()
                 .any(|it| lost.0.contains(it)) =>
         {

@@ -1,4 +1,4 @@
--- The rows that a commit locks and updates. Any broker that knows these tables adds them, and older brokers ignore them.
+-- The rows that a commit locks and updates. Older brokers ignore these tables.
 
 CREATE TABLE IF NOT EXISTS commit_count (
     life bigint,

@@ -38,24 +38,34 @@ pub(super) fn hint() -> Sql {
     sql!("SELECT pg_notify(current_schema(), '')::text")
 }
 
-#[async_trait]
-impl Meta for Session {
-    async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
-        self.note_read_only().await?;
-        // The rows in `counter` tell the others which versions of the tables this incarnation knows, and that it answers calls.
-        let insert = sql!(
+/// The rows in `counter` tell the others which versions of the tables this incarnation knows, and that it answers calls.
+macro_rules! join_statement {
+    ($further_inserts:literal) => {
+        concat!(
             "WITH added AS (
                  INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
                  ON CONFLICT (node) DO NOTHING RETURNING life, node),
              marked AS (
                  INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'format 3:', 'calls:']) ability
                  ON CONFLICT (name) DO UPDATE SET value = excluded.value),
-             entitled AS (INSERT INTO commit_right SELECT life FROM added),
-             counted AS (INSERT INTO commit_count SELECT life FROM added),
              listed AS (
                  INSERT INTO peer SELECT node, life, $8, $9 FROM added
-                 ON CONFLICT (node) DO UPDATE SET life = excluded.life, backend = excluded.backend, channel = excluded.channel)
-             INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify(current_schema(), '')::text",
+                 ON CONFLICT (node) DO UPDATE SET life = excluded.life, backend = excluded.backend, channel = excluded.channel)",
+            $further_inserts,
+            " INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify(current_schema(), '')::text"
+        )
+    };
+}
+
+#[async_trait]
+impl Meta for Session {
+    async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
+        self.note_read_only().await?;
+        let with_tables = join_statement!(
+            ", entitled AS (INSERT INTO commit_right SELECT life FROM added), counted AS (INSERT INTO commit_count SELECT life FROM added)"
+        );
+        let insert = sql!(
+            if self.has_commit_tables { with_tables } else { join_statement!("") },
             self.incarnation.0,
             node.id,
             node.zone.clone(),
@@ -225,9 +235,9 @@ impl Meta for Session {
     }
 
     async fn commits(&self, incarnation: IncarnationId) -> Result<i64, Lost> {
-        // Commands compare only marks, and may meet the tables of release 0.3.
+        // `life` has all marks, and all commits of a broker without the tables.
         let text =
-            if self.link.may_create { commits::COUNT } else { "SELECT commits FROM life WHERE life = $1" };
+            if self.has_commit_tables { commits::COUNT } else { "SELECT commits FROM life WHERE life = $1" };
         let rows = self.call(&self.commits, sql!(text, incarnation.0)).await?;
         Ok(rows.first().map_or(0, |row| row.get(0)))
     }
@@ -438,7 +448,8 @@ impl Meta for Session {
     }
 
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {
-        let mut insert = insert_objects(commits::COMMIT, self.incarnation, objects);
+        let text = if self.has_commit_tables { commits::COMMIT } else { commits::COMMIT_WITHOUT_TABLES };
+        let mut insert = insert_objects(text, self.incarnation, objects);
         insert.parameters.push(Box::new(self.commit_span.load(Ordering::Relaxed)));
         let rows = self.call(&self.commits, insert).await?;
         let Some(row) = rows.first() else { return Err(self.end(Lost::fenced())) };
@@ -575,10 +586,12 @@ impl Meta for Session {
                 "DELETE FROM former_topic WHERE name IN (
                      SELECT name FROM former_topic WHERE deleted_at < now() - interval '1 day' FOR UPDATE SKIP LOCKED)"
             ),
-            sql!(
+            sql!(if self.has_commit_tables {
                 "WITH gone AS (DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days' RETURNING life)
                  DELETE FROM commit_count WHERE EXISTS (SELECT FROM gone) AND life IN (SELECT life FROM gone)"
-            ),
+            } else {
+                "DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days'"
+            }),
             sql!("DELETE FROM marker WHERE NOT EXISTS (SELECT FROM log WHERE id = marker.log)"),
             sql!(
                 "WITH gone AS (DELETE FROM segment WHERE (log, end_offset) IN (

@@ -2,8 +2,9 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `url`, `parameters`, `password_file`, `tls` | the connection settings |
+//! | `url`, `parameters`, `ambient`, `password_file`, `tls` | the connection settings |
 //! | `search_path`, `schema` | the schema of the tables |
+//! | `additions` | the tables that an upgrade adds, and their rights |
 //! | `connection` | one connection, and the statements for it |
 //! | `session` | the connections of an incarnation |
 //! | `writer` | the ordered, fenced changes of an incarnation |
@@ -19,6 +20,8 @@
 //! | `topics`, `groups`, `offsets`, `transactions`, `queues`, `settings`, `security`, `registry` | the stores |
 
 pub(crate) mod activity;
+mod additions;
+mod ambient;
 mod balance;
 mod blobs;
 mod calls;

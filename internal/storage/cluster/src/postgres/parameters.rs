@@ -1,6 +1,6 @@
 //! The parameters of libpq 18, from a URL's query and from variables. `docs/reference/postgres-url.md` lists them for operators.
 //!
-//! Invariant: each parameter takes effect, causes a warning, or is refused. A demand for more security is never ignored.
+//! Invariant: each parameter takes effect, causes a warning, or is refused.
 
 use std::{fs::File, path::Path};
 
@@ -8,6 +8,7 @@ use ottla_lean::SortedMap;
 use percent_encoding::percent_decode_str;
 
 use self::Treatment::{Ignored, Library, Own, Refused};
+use super::ambient::Ambient;
 
 /// Reads a variable of the environment.
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -19,7 +20,7 @@ enum Treatment {
     Library,
     /// The broker always behaves as these values say. It warns of any other value.
     Ignored(&'static [&'static str]),
-    /// The broker supports only these values.
+    /// The broker supports only these values. Another value in a variable causes only a warning, because 0.3.0 started with it.
     Refused(&'static [&'static str]),
 }
 
@@ -81,16 +82,28 @@ const ALL: &[(&str, &str, Treatment)] = &[
 ];
 /// libpq turns these into settings of the session.
 const IGNORED_VARIABLES: [&str; 3] = ["PGDATESTYLE", "PGTZ", "PGGEQO"];
+/// A server or a pooler may refuse a login because of these. They name no files.
+const DEMANDS: [&str; 7] = [
+    "options",
+    "channel_binding",
+    "sslmode",
+    "sslnegotiation",
+    "sslsni",
+    "ssl_min_protocol_version",
+    "ssl_max_protocol_version",
+];
 
 pub(super) struct Parameters<'a> {
     of_url: SortedMap<String, String>,
     variables: Variables<'a>,
     pub(super) warnings: Vec<String>,
+    pub(super) ambient: Ambient,
 }
 
 impl<'a> Parameters<'a> {
     pub(super) fn parse(query: &str, variables: Variables<'a>) -> Result<Self, String> {
-        let mut this = Self { of_url: SortedMap::new(), variables, warnings: Vec::new() };
+        let mut this =
+            Self { of_url: SortedMap::new(), variables, warnings: Vec::new(), ambient: Ambient::default() };
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').ok_or("write each parameter as NAME=VALUE")?;
             let [name, value] = [name, value].map(|it| percent_decode_str(it).decode_utf8_lossy());
@@ -112,11 +125,16 @@ impl<'a> Parameters<'a> {
                     this.ignore(source, "it does not apply to a broker")
                 }
                 Refused(met) if !met.contains(&&*value) => {
+                    if this.in_url(name).is_none() {
+                        this.ignore(source, "Ottla does not support it");
+                        continue;
+                    }
                     let which = if met.is_empty() { "" } else { "this value of " };
                     return Err(format!(
-                        "Ottla does not support {which}{source}; remove it to connect without it"
+                        "Ottla does not support {which}{name}; remove it to connect without it"
                     ));
                 }
+                _ if source != *name && DEMANDS.contains(name) => this.ambient.add(source.into(), name),
                 _ => {}
             }
         }
@@ -164,6 +182,14 @@ impl<'a> Parameters<'a> {
         let is_given = self.in_url(name).is_some() || self.get(name).is_some();
         Some(format!("{}/{path}", self.variable("HOME")?))
             .filter(|file| !is_given && File::open(file).is_ok())
+    }
+
+    /// Notes that the connection uses a file, unless the URL names it.
+    pub(super) fn note_file(&mut self, name: &'static str, file: &str) {
+        if self.in_url(name).is_none() {
+            let source = self.get(name).map_or(file.into(), |_| format!("{}={file}", self.source(name)));
+            self.ambient.add(source, name);
+        }
     }
 
     pub(super) fn ignore(&mut self, source: &str, why: &str) {

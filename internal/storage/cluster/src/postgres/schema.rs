@@ -3,13 +3,12 @@
 //! Advisory locks and channels belong to the whole database. So each lock's key includes the session's setting `ottla.locks`, and the
 //! common channel has the schema's name. For the schema `ottla`, both are those of earlier versions.
 //!
-//! Versions up to 0.3.0 used that schema whatever the search path was. The fact `search_path` has the path of the first newer broker
-//! on such tables. It is empty in tables that a newer version has created.
+//! Versions up to 0.3.0 used that schema whatever the search path was. Their tables lack the fact `search_path`.
 
 use std::{fmt, sync::Once};
 
 use super::{
-    connection::{Columns, Connection, sql},
+    connection::{Connection, sql},
     search_path::{DEFAULT_SCHEMA, SearchPath},
 };
 use crate::meta::Lost;
@@ -36,23 +35,21 @@ impl Schema {
         let with_cluster = path.schemas.iter().find(|name| find(name).is_some_and(|row| row.get(1)));
         let wanted = with_cluster.unwrap_or(&path.schemas[0]);
         let has_default = find(DEFAULT_SCHEMA).is_some_and(|row| row.get(1) && row.get(2));
-        if path.was_ignored && has_default && wanted != DEFAULT_SCHEMA {
-            let noted =
-                connection.query(&sql!("SELECT value FROM ottla.fact WHERE name = 'search_path'")).await?;
-            let noted = noted.first().map(|row| row.text(0));
-            let choice = format!(
-                "the schema ottla has a cluster from a version that ignored search_path in options. Add the parameter \
-                 search_path=ottla to the URL for that cluster, or search_path={wanted} for a separate one"
-            );
-            if noted.as_ref().map_or(with_cluster.is_none(), |it| *it == path.schemas.join(",")) {
-                static WARNED: Once = Once::new();
+        let is_newer = sql!("SELECT FROM ottla.fact WHERE name = 'search_path'");
+        if path.was_ignored
+            && has_default
+            && with_cluster.is_none()
+            && connection.query(&is_newer).await?.is_empty()
+        {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| {
                 // No condition: the cluster works as before.
-                WARNED.call_once(|| tracing::warn!("not using the schema {wanted}, because {choice}"));
-                return Self::new(DEFAULT_SCHEMA);
-            }
-            if with_cluster.is_none() && noted.is_some_and(|it| !it.is_empty()) {
-                return Err(Lost(format!("Ottla needs to know which cluster you mean: {choice}").into()));
-            }
+                tracing::warn!(
+                    "not using the schema {wanted}, because the schema ottla has a cluster from a version that ignored search_path in \
+                     options. Add the parameter search_path=ottla to the URL for that cluster, or search_path={wanted} for a separate one"
+                );
+            });
+            return Self::new(DEFAULT_SCHEMA);
         }
         if with_cluster.is_none() && find(wanted).is_some() {
             return Err(Lost(
@@ -88,14 +85,19 @@ impl fmt::Display for Schema {
     }
 }
 
-/// Stores the path in tables of an earlier version. If the disk is full, a later incarnation tries again.
-pub(super) async fn note_path(connection: &Connection, path: &SearchPath) -> Result<(), Lost> {
-    let note = sql!(
-        "INSERT INTO fact VALUES ('search_path', $1) ON CONFLICT DO NOTHING RETURNING set_config('synchronous_commit', 'off', true)",
-        path.schemas.join(",").into_bytes()
+/// Warns if the session's schema has no cluster yet, but another one has. `PGOPTIONS` may differ between two starts by accident.
+pub(super) async fn warn_of_other_cluster(connection: &Connection, schema: &Schema) -> Result<(), Lost> {
+    let other = sql!(
+        "SELECT schemaname::text FROM pg_tables
+         WHERE tablename = 'pending_offset' AND to_regclass('counter') IS NULL AND schemaname <> $1::text ORDER BY 1",
+        schema.to_string()
     );
-    match connection.run(note).await {
-        Err(lost) if lost != Lost::disk_full() => Err(lost),
-        _ => Ok(()),
+    if let Some(other) = connection.query(&other).await?.first().map(|row| row.get::<_, &str>(0)) {
+        // No condition: the operator may want two clusters.
+        tracing::warn!(
+            "creating a separate cluster in the schema {schema}, although the schema {other} has one. To join that one, add the \
+             parameter search_path={other} to the URL"
+        );
     }
+    Ok(())
 }

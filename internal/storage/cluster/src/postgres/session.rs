@@ -28,13 +28,14 @@ use tokio_postgres::{
 
 use super::{
     Link,
+    additions::{refuse_leftovers, with_inherited_rights},
     balance::KnownBalance,
     blobs::reserve,
     calls::{Calls, Inbox},
     commits,
     connection::{Connection, Ending, Sql, end, sql},
     primary,
-    schema::{Schema, note_path},
+    schema::{Schema, warn_of_other_cluster},
     url::Address,
     writer::{self, Job},
 };
@@ -64,6 +65,8 @@ pub(super) struct Session {
     pub(super) heartbeats: Connection,
     /// For the acknowledgement of batches.
     pub(super) commits: Connection,
+    /// Whether the incarnation uses `commit_right` and `commit_count`. A command never does.
+    pub(super) has_commit_tables: bool,
     /// The last known key of the incarnation's row in `commit_count`.
     pub(super) commit_span: AtomicI64,
     pub(super) reads: Connection,
@@ -72,6 +75,13 @@ pub(super) struct Session {
     pub(super) ending: Ending,
     pub(super) inbox: Arc<Inbox>,
     pub(super) balance: Mutex<KnownBalance>,
+}
+
+struct Opened {
+    /// For reads, heartbeats, commits and other changes.
+    connections: [Connection; 4],
+    calls: Calls,
+    has_commit_tables: bool,
 }
 
 impl Session {
@@ -99,11 +109,11 @@ impl Session {
     fn new(
         link: Arc<Link>,
         incarnation: IncarnationId,
-        connections: ([Connection; 4], Calls),
+        opened: Opened,
         ending: Ending,
         inbox: Arc<Inbox>,
     ) -> Arc<Self> {
-        let ([reads, heartbeats, commits, writer], calls) = connections;
+        let Opened { connections: [reads, heartbeats, commits, writer], calls, has_commit_tables } = opened;
         let (writes, jobs) = mpsc::unbounded_channel();
         spawn(writer::run(writer, incarnation, jobs, ending.clone()));
         Arc::new_cyclic(|this| Self {
@@ -112,6 +122,7 @@ impl Session {
             this: this.clone(),
             heartbeats,
             commits,
+            has_commit_tables,
             commit_span: AtomicI64::new(0),
             reads,
             calls,
@@ -230,8 +241,9 @@ async fn open_connections(
     inbox: &Arc<Inbox>,
     incarnation: IncarnationId,
     link: &Link,
-) -> Result<Option<([Connection; 4], Calls)>, Lost> {
-    let connect = || Connection::open(address, ending, inbox).map_err(Lost::from);
+) -> Result<Option<Opened>, Lost> {
+    let connect =
+        || Connection::open(address, ending, inbox).map_err(|error| link.target.ambient.explain(error));
     let first = async {
         let reads = connect().await?;
         if primary::is_standby(&reads).await? {
@@ -281,14 +293,15 @@ async fn open_connections(
         {
             return Ok(None);
         }
+        if link.may_create && link.target.search_path.was_ignored {
+            warn_of_other_cluster(&reads, &schema).await?;
+        }
         prepare_tables(&reads, &schema, link.may_create).await?;
         let _ = link.schema.set(schema.clone());
-        if link.may_create {
-            commits::prepare(&commits).await?;
-            note_path(&reads, &link.target.search_path).await?;
-        }
+        let has_commit_tables = link.may_create && commits::prepare(&commits).await?;
         heartbeats.client.batch_execute("SET lock_timeout = '1s'").await?;
-        Ok(Some(([reads, heartbeats, commits, writes], Calls::listen(calls, &schema).await?)))
+        let calls = Calls::listen(calls, &schema).await?;
+        Ok(Some(Opened { connections: [reads, heartbeats, commits, writes], calls, has_commit_tables }))
     };
     timeout(OPEN_MAX, rest).await.map_err(|_| too_slow(OPEN_MAX))?
 }
@@ -336,34 +349,29 @@ async fn prepare_tables(connection: &Connection, schema: &Schema, may_create: bo
         return Err(Lost(format!("it has no tables of Ottla in the schema {schema}").into()));
     }
     if may_create && !facts.get::<_, bool>(4) {
+        let later = [
+            ("share", include_str!("queues.sql")),
+            ("registry", include_str!("registry.sql")),
+            ("parcel", include_str!("calls.sql")),
+            ("former_topic", include_str!("former_topic.sql")),
+        ];
+        let later = later.map(|(table, create)| {
+            format!("IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = '{table}') THEN {create} END IF;")
+        });
         // Several brokers may start at once. A lock with two keys is different from each incarnation's.
         // The next commit makes the tables durable, and its error names an absent standby.
-        let former_topic = include_str!("former_topic.sql");
         let create = format!(
             "BEGIN; SET LOCAL synchronous_commit = off; SELECT pg_advisory_xact_lock(current_setting('ottla.locks')::int, 0);
              DO $create$ BEGIN
                  IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = '{schema}') THEN CREATE SCHEMA \"{schema}\"; END IF;
                  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'counter') THEN
                      {}
-                     INSERT INTO fact VALUES ('search_path', '');
+                     INSERT INTO fact VALUES ('search_path', ''), ('allow_new_tables', '');
                  END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'share') THEN
-                     {}
-                 END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'registry') THEN
-                     {}
-                 END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'parcel') THEN
-                     {}
-                 END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'former_topic') THEN
-                     {former_topic}
-                 END IF;
+                 {}
              END $create$; COMMIT",
             include_str!("schema.sql"),
-            include_str!("queues.sql"),
-            include_str!("registry.sql"),
-            include_str!("calls.sql")
+            with_inherited_rights(&later.concat())
         );
         connection.client.batch_execute(&create).await?;
     }
@@ -372,7 +380,7 @@ async fn prepare_tables(connection: &Connection, schema: &Schema, may_create: bo
     }
     let format = connection.query(&sql!("SELECT value FROM counter WHERE name = 'format'")).await?;
     match format.first().map(|row| row.get(0)) {
-        Some(format) if FORMATS.contains(&format) => Ok(()),
+        Some(format) if FORMATS.contains(&format) => refuse_leftovers(connection).await,
         other => Err(Lost(
             format!("its tables have version {}, which needs a newer release", other.unwrap_or(0)).into(),
         )),

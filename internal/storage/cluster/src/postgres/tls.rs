@@ -57,7 +57,7 @@ impl Tls {
                     .or_else(|| parameters.default_file("sslkey", ".postgresql/postgresql.key")),
             };
         }
-        let tls = Self {
+        let mut tls = Self {
             mode,
             trust,
             versions: versions(parameters)?,
@@ -67,7 +67,18 @@ impl Tls {
             key_file,
             key_password: parameters.get("sslpassword"),
         };
-        tls.connector()?;
+        if let Some(file) = tls.certificate_file.clone() {
+            let is_in_url =
+                ["sslcert", "sslkey", "sslpassword"].iter().any(|it| parameters.in_url(it).is_some());
+            match tls.identity(&file) {
+                Err(why) if !is_in_url => {
+                    parameters.ignore("a client certificate", &format!("it is unusable: {why}"));
+                    tls.certificate_file = None;
+                }
+                _ => parameters.note_file("sslcert", &file),
+            }
+        }
+        tls.connector().map_err(|why| why + &parameters.ambient.advice(false))?;
         Ok(tls)
     }
 
@@ -119,11 +130,13 @@ impl Tls {
 fn mode_and_trust(parameters: &mut Parameters<'_>) -> Result<(SslMode, Trust), String> {
     let is_required = parameters.variable("PGREQUIRESSL").is_some_and(|it| it.starts_with('1'));
     let mode = parameters.in_url("sslmode").map(String::from).or_else(|| parameters.get("sslmode"));
+    if is_required && mode.is_none() {
+        parameters.ambient.add("PGREQUIRESSL".into(), "sslmode");
+    }
     let mode = mode.as_deref().unwrap_or(if is_required { "require" } else { "prefer" });
     // As in earlier versions, an authority in the URL demands TLS and the right name.
-    let is_in_url = parameters.in_url("sslrootcert").is_some();
-    let (given, default) =
-        (parameters.get("sslrootcert"), parameters.default_file("sslrootcert", ".postgresql/root.crt"));
+    let is_in_url = parameters.in_url("sslrootcert").is_some_and(|it| !it.is_empty());
+    let given = parameters.get("sslrootcert");
     let root = match mode {
         "disable" if is_in_url && parameters.in_url("sslmode").is_none() => {
             parameters.ignore("PGSSLMODE", "the URL has sslrootcert");
@@ -138,8 +151,10 @@ fn mode_and_trust(parameters: &mut Parameters<'_>) -> Result<(SslMode, Trust), S
             }
             return Ok((SslMode::Prefer, Trust::Anyone));
         }
-        "require" => parameters.file("sslrootcert").or(default),
-        "verify-ca" | "verify-full" => given.or(default).or(Some("system".into())),
+        "require" => parameters.file("sslrootcert").or_else(|| default_authorities(parameters)),
+        "verify-ca" | "verify-full" => {
+            given.or_else(|| default_authorities(parameters)).or(Some("system".into()))
+        }
         _ => {
             let source = parameters.source("sslmode");
             return Err(format!(
@@ -148,12 +163,13 @@ fn mode_and_trust(parameters: &mut Parameters<'_>) -> Result<(SslMode, Trust), S
         }
     };
     if let (Some(_), Some(list)) = (&root, parameters.default_file("sslcrl", ".postgresql/root.crl")) {
-        return Err(format!(
-            "Ottla does not check the revocation list {list}; add `sslcrl=` to the URL to connect without it"
-        ));
+        parameters.ignore(&list, "Ottla does not check revocation lists");
+    }
+    if let Some(file) = root.as_ref().filter(|it| *it != "system" || parameters.get("sslrootcert").is_some())
+    {
+        parameters.note_file("sslrootcert", file);
     }
     let trust = match root {
-        None if is_in_url => return Err("sslrootcert is empty".into()),
         None => Trust::Anyone,
         Some(path) if path == "system" => Trust::System(verifier(None, true)?),
         Some(path) => {
@@ -161,6 +177,13 @@ fn mode_and_trust(parameters: &mut Parameters<'_>) -> Result<(SslMode, Trust), S
         }
     };
     Ok((SslMode::Require, trust))
+}
+
+fn default_authorities(parameters: &mut Parameters<'_>) -> Option<String> {
+    let file = parameters.default_file("sslrootcert", ".postgresql/root.crt")?;
+    let Err(why) = verifier(Some(file.as_ref()), false) else { return Some(file) };
+    parameters.ignore(&file, &format!("it is unusable: {why}"));
+    None
 }
 
 fn verifier(file: Option<&Path>, checks_name: bool) -> Result<Arc<ServerVerifier>, String> {

@@ -10,6 +10,7 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{
+    ambient::Ambient,
     parameters::{Parameters, Variables},
     password_file,
     search_path::SearchPath,
@@ -38,6 +39,7 @@ pub(super) struct Target {
     /// Each new incarnation reads it again, because tokens rotate.
     password_file: Option<String>,
     pub(super) search_path: SearchPath,
+    pub(super) ambient: Ambient,
     warnings: Vec<String>,
 }
 
@@ -100,11 +102,15 @@ impl Target {
         }
         let password_file = match config.get_password() {
             Some(_) => None,
-            None => parameters.file("passfile").or_else(|| parameters.default_file("passfile", ".pgpass")),
+            None => parameters.file("passfile").or_else(|| default_passwords(&mut parameters)),
         };
+        if let Some(file) = &password_file {
+            parameters.note_file("passfile", file);
+        }
         let search_path =
             SearchPath::new(parameters.in_url("search_path"), config.get_options().unwrap_or_default());
-        Ok(Self { servers, config, tls, password_file, search_path, warnings: parameters.warnings })
+        let Parameters { ambient, warnings, .. } = parameters;
+        Ok(Self { servers, config, tls, password_file, search_path, ambient, warnings })
     }
 
     /// The number of hosts.
@@ -230,6 +236,13 @@ fn locate(
     Ok((servers, named.unwrap_or_else(|| user.into())))
 }
 
+fn default_passwords(parameters: &mut Parameters<'_>) -> Option<String> {
+    let file = parameters.default_file("passfile", ".pgpass")?;
+    let Err(why) = read_passwords(&file) else { return Some(file) };
+    parameters.ignore(&file, &format!("it is unusable: {why}"));
+    None
+}
+
 fn read_passwords(file: &str) -> Result<String, String> {
     let bytes =
         ottla_outbound::read_file(file.as_ref()).map_err(|error| format!("passfile {file}: {error}"))?;
@@ -274,7 +287,6 @@ mod tests {
             ("postgres://me:secret@a/db?sslkey=key.pem", "needs sslcert"),
             ("postgres://me@a/db?scram_client_key=secret", "does not support"),
             ("postgres://me@a/db?sslmode=", "sslmode must"),
-            ("postgres://me@a/db?sslrootcert=", "is empty"),
             ("postgres://me@a/db?ssl_max_protocol_version=TLSv1.1", "must allow"),
             ("postgres://me:secret@a/db?colour=red", "colour"),
         ] {
@@ -315,6 +327,39 @@ mod tests {
     }
 
     #[test]
+    fn an_unsupported_variable_causes_a_warning() {
+        for name in ["PGSSLCRL", "PGSERVICE", "PGGSSENCMODE"] {
+            let warnings = parse("postgres://me@a/db", &format!("{name}=require")).unwrap().warnings;
+            assert!(matches!(&warnings[..], [only] if only.contains(name)), "{warnings:?}");
+        }
+        assert!(parse("postgres://me@a/db?service=", "PGSERVICE=shop").unwrap().warnings.is_empty());
+    }
+
+    #[test]
+    fn an_unusable_default_file_causes_a_warning_unless_the_url_hides_it() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::create_dir(home.path().join(".postgresql")).unwrap();
+        let files = [".postgresql/root.crt", ".postgresql/postgresql.crt", ".pgpass"];
+        files.iter().for_each(|file| std::fs::write(home.path().join(file), [0]).unwrap());
+        let (url, variables) =
+            ("postgres://me@a/db?sslmode=require", format!("HOME={}", home.path().display()));
+        let warnings = parse(url, &variables).unwrap().warnings.concat();
+        assert!(files.iter().all(|file| warnings.contains(file)), "{warnings}");
+        assert!(
+            parse(&format!("{url}&sslrootcert=&sslcert=&passfile="), &variables).unwrap().warnings.is_empty()
+        );
+    }
+
+    #[test]
+    fn the_advice_names_only_variables_that_are_in_use() {
+        let ambient = |url| parse(url, "PGOPTIONS=-cjit=off PGSSLCERT=/no/file").unwrap().ambient;
+        let expected = ". Ottla uses PGOPTIONS; to connect without it, add `options=` to the URL";
+        assert_eq!(ambient("postgres://me@a").advice(false), expected);
+        assert_eq!(ambient("postgres://me@a").advice(true), "");
+        assert_eq!(ambient("postgres://me@a?options=").advice(false), "");
+    }
+
+    #[test]
     fn a_demand_for_security_takes_effect_or_is_refused() {
         for (query, variables, expected) in [
             ("", "PGSSLMODE=require", Ok(SslMode::Require)),
@@ -324,10 +369,8 @@ mod tests {
             ("", "PGSSLMODE=verify-full PGSSLROOTCERT=/no/file", Err("/no/file")),
             ("sslrootcert=/no/file", "PGSSLMODE=disable", Err("/no/file")),
             ("", "PGSSLMODE=on", Err("PGSSLMODE must")),
-            ("", "PGSSLCRL=list", Err("PGSSLCRL")),
-            ("sslcrl=", "PGSSLCRL=list", Ok(SslMode::Prefer)),
-            ("", "PGSERVICE=shop", Err("PGSERVICE")),
-            ("", "PGGSSENCMODE=require", Err("PGGSSENCMODE")),
+            ("sslcrl=list", "", Err("sslcrl")),
+            ("gssencmode=require", "", Err("gssencmode")),
             ("require_auth=scram-sha-256", "", Err("require_auth")),
         ] {
             let mode =

@@ -1,5 +1,6 @@
 //! Tests with a real Postgres and a real S3 server. `.ci/check-cluster` installs both, and runs the tests.
 
+mod additions;
 mod balance;
 mod blobs;
 mod brokers;

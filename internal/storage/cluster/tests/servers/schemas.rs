@@ -44,11 +44,10 @@ async fn a_cluster_whose_search_path_was_ignored_keeps_its_tables() {
     let site = Site::new();
     site.join(1).await.stores.create(topic(1, 1)).await.unwrap();
     site.observer().await.sql("DELETE FROM fact WHERE name = 'search_path'").await;
-    for node in [2, 3] {
-        assert_eq!(topics(&site, "options=-csearch_path%3Dshop", node).await, 1);
-    }
     let staging = "options=-csearch_path%3Dstaging";
-    assert!(refusal(&site, staging).await.contains("search_path=staging for a separate one"));
+    for (node, query) in [(2, ""), (3, staging), (5, "options=-csearch_path%3Dpublic")] {
+        assert_eq!(topics(&site, query, node).await, 1);
+    }
     assert_eq!(topics(&site, &format!("{staging}&search_path=ottla"), 4).await, 1);
     assert_eq!(topics(&site, "search_path=staging", 1).await, 0);
     assert_eq!(topics(&site, staging, 2).await, 0);
