@@ -47,6 +47,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// An upload counts as refused when its attempts have failed for this long, although the bucket is not down.
 const REFUSED_AFTER: Duration = Duration::from_secs(10);
+/// So does an upload that has no answer after that time plus the time for this speed, unless such times are usual.
+const HUNG_BYTES_PER_SECOND: f64 = 1e6;
 /// The time for an upload beyond that of its first attempt. An outage of the whole bucket does not count.
 const REPEATS_TIME: Duration = Duration::from_secs(45);
 /// A download fails after this many attempts, because a client or a merge can ask again.
@@ -163,7 +165,14 @@ impl Bucket {
     /// Waits for an upload of this size. `None` if it turns out to be too large, or takes too long for a bucket that is not down.
     pub(crate) async fn unless_refused<T>(&self, bytes: usize, upload: impl Future<Output = T>) -> Option<T> {
         let (mut upload, mut left) = (pin!(upload), first_patience(bytes) + REPEATS_TIME);
+        let usual = self.usual_times.lock()[BucketCall::Put as usize][size_class(bytes)].unwrap_or_default();
+        let hung_after = (REFUSED_AFTER + Duration::from_secs_f64(bytes as f64 / HUNG_BYTES_PER_SECOND))
+            .max(usual * SECOND_AFTER_FACTOR);
+        let mut hung_at = left.checked_sub(hung_after);
         loop {
+            if hung_at.take_if(|at| left <= *at).is_some() {
+                self.refused_bytes.fetch_min(bytes, Ordering::Relaxed);
+            }
             match timeout(PAUSE_MAX, &mut upload).await {
                 Ok(result) => return Some(result),
                 Err(_) if self.is_down() => {}
@@ -189,7 +198,8 @@ impl Bucket {
         ];
         let failed = self.failed.lock();
         if let (Some(refused), limit @ 1..usize::MAX) = (self.refused_bytes(), self.upload_max()) {
-            let error = failed[BucketCall::Put as usize].as_ref().map_or("", |it| &it.error);
+            let error =
+                failed[BucketCall::Put as usize].as_ref().map_or("They get no answer", |it| &it.error);
             let (refused, limit) = (refused.div_ceil(1024), limit >> 10);
             return Some(format!(
                 "uploads of {refused} KiB fail while smaller ones work, so batches over {limit} KiB are refused. \
@@ -335,7 +345,7 @@ impl Bucket {
         bytes: usize,
         request: &(dyn Fn() -> Request<'a> + Sync),
     ) -> Result<Erased, ObjectError> {
-        let class = ((bytes >> 12).max(1).ilog2() as usize / 2).min(SIZE_CLASSES - 1);
+        let class = size_class(bytes);
         let send = async || {
             self.calls.lock()[kind as usize].requests += 1;
             let (began, result) = (Instant::now(), request().await);
@@ -383,4 +393,8 @@ impl Bucket {
 
 fn first_patience(bytes: usize) -> Duration {
     FIRST_PATIENCE + Duration::from_secs_f64(bytes as f64 / SLOW_BYTES_PER_SECOND)
+}
+
+fn size_class(bytes: usize) -> usize {
+    ((bytes >> 12).max(1).ilog2() as usize / 2).min(SIZE_CLASSES - 1)
 }

@@ -5,7 +5,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{bucket::Bucket, incarnation::Incarnation, meta::Lost, shared::Shared};
 
@@ -15,6 +15,10 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// The first size that is tried. A bucket that refuses it counts as failing.
 const FIRST_BYTES: usize = 128 << 10;
 const ATTEMPTS: usize = 2;
+/// The result may be too low by this fraction.
+const PRECISION: usize = 32;
+/// An upload hangs if it takes this much longer than eight times the previous one.
+const LATENESS_MAX: Duration = Duration::from_secs(5);
 
 /// Keeps [`Bucket::upload_max`] up to date.
 pub(crate) async fn measure_upload_limit(
@@ -38,18 +42,26 @@ pub(crate) async fn measure_upload_limit(
     }
 }
 
-/// Doubles the size of an upload until it fails, and returns the last size that worked. `None` if the refused size works.
+/// Doubles the size of an upload until it fails, narrows the gap, and returns the largest size that worked. `None` if the
+/// refused size works.
 async fn measure(bucket: &Bucket, key: &str, refused: usize) -> Option<usize> {
     let zeros = Bytes::from(vec![0; FIRST_BYTES]);
-    let mut taken = Some(bucket.upload_max()).filter(|known| *known < refused).unwrap_or(0);
+    let known = Some(bucket.upload_max()).filter(|known| *known < refused).unwrap_or(0);
+    let (mut taken, mut too_large, mut patience) = (known, None::<usize>, Duration::MAX);
     while taken < refused {
-        let size = (taken * 2).max(FIRST_BYTES).min(refused);
+        let size = match too_large {
+            None => (taken * 2).max(FIRST_BYTES).min(refused),
+            Some(size) if taken == known || size - taken <= taken / PRECISION => return Some(taken),
+            Some(size) => taken.midpoint(size),
+        };
         let piece = |at: usize| zeros.slice(..FIRST_BYTES.min(size - at));
-        let pieces = Vec::from_iter((0..size).step_by(FIRST_BYTES).map(piece));
-        if bucket.try_put(key, &pieces, ATTEMPTS).await.is_err() {
-            return Some(taken);
+        let (pieces, began) = (Vec::from_iter((0..size).step_by(FIRST_BYTES).map(piece)), Instant::now());
+        match timeout(patience, bucket.try_put(key, &pieces, ATTEMPTS)).await {
+            Ok(Ok(())) => (taken, patience) = (size, began.elapsed() * 8 + LATENESS_MAX),
+            Ok(Err(_)) => too_large = Some(size),
+            // Producers wait meanwhile, and each further step would take as long.
+            Err(_) => return Some(taken),
         }
-        taken = size;
     }
     None
 }

@@ -138,6 +138,12 @@ pub(super) async fn produce(run: Arc<Run>, id: i64) {
     }
 }
 
+/// Writes one batch of a new producer. It gets its offset even if the broker is frozen.
+pub(super) async fn write_once(run: &Arc<Run>, broker: &Arc<Broker>, log: LogId, id: i64) {
+    let batch = Producer::new(run, id).new_batch(log, None);
+    append(run.clone(), broker.clone(), log, vec![batch], false).await;
+}
+
 /// Writes bursts to one log, and nothing between them.
 pub(super) async fn produce_bursts(run: Arc<Run>, id: i64) {
     let (mut producer, log) = (Producer::new(&run, id), run.pick(&run.topic.logs));

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use ottla_storage::{Node, Storage};
 use ottla_storage_cluster::{JoinError, Options};
-use tokio::time::timeout;
+use ottla_testing_internal::within;
+use tokio::time::{sleep, timeout};
 
 use super::{
     Run,
+    clients::write_once,
     history::Anomaly,
     neighbours::{TROUBLES, trouble},
 };
@@ -79,6 +81,23 @@ pub(super) async fn afflict_broker(run: Arc<Run>, place: usize) {
             _ => host.set_clock_error(run.below(2 * CLOCK_ERROR_MS) as i64 - CLOCK_ERROR_MS as i64),
         }
     }
+}
+
+/// Freezes a leader until another broker has taken over, and lets both write. Random faults rarely meet in this way.
+pub(super) async fn wake_former_leader(run: &Arc<Run>) {
+    let (mut old, mut new, log) = (start(run, 0).await, start(run, 1).await, run.topic.logs[0]);
+    sleep(millis(1200)).await;
+    if new.epoch(log).is_some() {
+        std::mem::swap(&mut old, &mut new);
+    }
+    old.host.set_frozen(true);
+    assert!(within(millis(10_000), async || new.epoch(log).is_some()).await);
+    tokio::join!(write_once(run, &old, log, 8), async {
+        write_once(run, &new, log, 9).await;
+        sleep(millis(100)).await;
+        old.host.set_frozen(false);
+    });
+    (0..2).for_each(|place| kill(run, place));
 }
 
 /// Starts a broker on a copy of the database. It must not join, even if the cluster stands still.

@@ -132,6 +132,9 @@ fn run(seed: u64, flaw: Option<Flaw>) -> History {
         let former_primary = Mutex::new((cluster.with_database(cluster.backup()), false));
         let run =
             Arc::new(Run { former_primary, cluster, topic, options, random, brokers, history, is_ending });
+        if flaw == Some(Flaw::NoFence) {
+            faults::wake_former_leader(&run).await;
+        }
         if timeout(
             LOAD_TIME + RECOVERY_MAX * 2,
             play(&run, faults, flaw.is_none() && !seed.is_multiple_of(3)),
@@ -240,8 +243,8 @@ fn the_checker_catches_a_broken_database() {
     };
     // The search begins at a seed that is known to show the flaw soon. If a change moves it, the test only takes longer.
     let expected: [(_, u64, &[_]); _] = [
-        (Flaw::NoFence, 228, &[LostWrite]),
-        (Flaw::EarlyAnswer, 14, &[LostWrite, Disagreement, Unwritten, FalseOutOfRange]),
+        (Flaw::NoFence, 0, &[LostWrite]),
+        (Flaw::EarlyAnswer, 34, &[LostWrite, Disagreement, Unwritten, FalseOutOfRange]),
         (Flaw::EarlyDeletion, 0, &[Damage]),
         (Flaw::MarkerTwice, 1, &[AbortedRead, OpenRead]),
         (Flaw::MarkerLate, 0, &[AbortedRead]),
