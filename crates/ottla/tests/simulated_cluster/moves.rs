@@ -88,10 +88,12 @@ fn a_new_broker_waits_for_its_address_unless_it_reaches_no_broker() {
                 drop(balancer.accept());
                 thread::park_timeout(Duration::from_millis(20));
             }
-            let controller = old.kafka.client().call(12, &MetadataRequest::default()).controller_id;
-            let expected = if reaches_others { (0, true, 2) } else { (SHARDS / 2, false, 1) };
-            assert_eq!((new.shards(), is_reported(), controller), expected);
-            until(|| new.shards() == SHARDS / 2 && !is_reported());
+            let listed = || {
+                [&old, &new].map(|it| it.kafka.client().call(12, &MetadataRequest::default()).brokers.len())
+            };
+            let expected = if reaches_others { (0, true, [1; 2]) } else { (SHARDS / 2, false, [2; 2]) };
+            assert_eq!((new.shards(), is_reported(), listed()), expected);
+            until(|| new.shards() == SHARDS / 2 && !is_reported() && listed() == [2; 2]);
         });
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Leadership {
 
 /// The leaders of all partitions at one moment.
 pub(crate) struct Placement {
-    /// The brokers that have the client's listener, sorted by id.
+    /// The brokers that have the client's listener, sorted by id. Withdrawn brokers without shards are left out.
     pub(crate) brokers: Vec<Reachable>,
     /// The brokers of the client's zone, which it takes for the leaders of all partitions.
     stand_ins: Vec<i32>,
@@ -40,6 +40,12 @@ impl Context {
     pub(crate) fn placement(&self) -> Placement {
         let view = self.broker().ownership().view();
         let mut brokers = Vec::from_iter(view.nodes.iter().filter_map(|node| self.reachable(node)));
+        // Admin clients ask every listed broker, and fail if one is unreachable.
+        let mut hidden = self.broker().ownership().peers().withdrawn_brokers();
+        hidden.retain(|node| view.leaders.iter().all(|leader| leader.node != Some(*node)));
+        if brokers.iter().any(|broker| !hidden.contains(&broker.node_id)) {
+            brokers.retain(|broker| !hidden.contains(&broker.node_id));
+        }
         for at in 0..brokers.len() {
             brokers[at].replicas = replicas(&brokers, at);
         }
@@ -61,11 +67,9 @@ impl Context {
 }
 
 impl Placement {
-    /// The broker to which clients send changes of topics. Any other one would take them too, but one without shards
-    /// may be unreachable.
+    /// The broker to which clients send changes of topics. Any other one would take them too.
     pub(crate) fn controller(&self) -> i32 {
-        let leads = |broker: &&Reachable| self.view.leaders.iter().any(|it| it.node == Some(broker.node_id));
-        self.brokers.iter().find(leads).or(self.brokers.first()).map_or(-1, |broker| broker.node_id)
+        self.brokers.first().map_or(-1, |broker| broker.node_id)
     }
 
     /// The number of replicas to show for a topic that was created with this replication factor.

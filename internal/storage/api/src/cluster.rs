@@ -235,6 +235,11 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// Sets [`is_unreachable`](Self::is_unreachable).
     fn set_unreachable(&self, _is_unreachable: bool) {}
 
+    /// The brokers that want no shards, because their advertised address or their way to the bucket does not work.
+    fn withdrawn_brokers(&self) -> Vec<i32> {
+        Vec::new()
+    }
+
     /// Reads the current versions. They include every change that any broker has completed before this call.
     fn versions(&self) -> ClusterCall<Versions>;
 

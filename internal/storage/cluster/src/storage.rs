@@ -148,6 +148,17 @@ impl Cluster for Shared {
         self.heartbeat_now.notify_one();
     }
 
+    fn withdrawn_brokers(&self) -> Vec<i32> {
+        let Some(incarnation) = self.state.lock().incarnation.clone() else { return Vec::new() };
+        let roster = incarnation.roster.borrow();
+        roster
+            .brokers
+            .iter()
+            .filter(|row| row.condition == Condition::Withdrawn)
+            .map(|row| row.node.id)
+            .collect()
+    }
+
     fn versions(&self) -> ClusterCall<Versions> {
         self.call(async |incarnation| {
             Ok(Versions {

@@ -130,3 +130,13 @@ pub(crate) static QUEUE_GROWS: Cause = Cause {
     command: Command::local("psql URL -c 'TABLE pg_stat_activity'"),
     ends_after: None,
 };
+
+pub(crate) static BROKER_WITHDRAWN: Cause = Cause {
+    code: "broker-withdrawn",
+    severity: Severity::Warning,
+    what: "Another broker takes no partitions.",
+    why: "The others do its work, and clients do not see it.",
+    fix: "Read that broker's log, which names the cause.",
+    command: None,
+    ends_after: None,
+};

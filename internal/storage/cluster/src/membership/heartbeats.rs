@@ -16,7 +16,7 @@ use super::health::Health;
 use crate::{
     conditions::{
         broker_subject,
-        causes::{BROKER_LOST, BROKER_SILENT, LEFT_CLUSTER, QUEUE_GROWS},
+        causes::{BROKER_LOST, BROKER_SILENT, BROKER_WITHDRAWN, LEFT_CLUSTER, QUEUE_GROWS},
     },
     incarnation::Incarnation,
     meta::{BrokerRow, Condition, Lost, Roster},
@@ -122,6 +122,13 @@ fn measure(shared: &Shared, roster: &Roster, age: Duration) {
     if age >= STABLE_AFTER {
         shared.conditions.clear(&LEFT_CLUSTER, "");
     }
+    // Metadata hides such a broker, so `ottla doctor` cannot ask it.
+    let is_withdrawn =
+        |row: &&BrokerRow| row.condition == Condition::Withdrawn && row.node.id != shared.options.node.id;
+    let case = |row: &BrokerRow| {
+        Case::new(&broker_subject(row.node.id), &"its advertised address or its access to the bucket fails")
+    };
+    shared.conditions.set(&BROKER_WITHDRAWN, roster.brokers.iter().filter(is_withdrawn).map(case).collect());
     shared.conditions.set(&BROKER_SILENT, shared.peers.silent_brokers(roster));
     let queue =
         shared.environment.database.has_long_queue().then(|| Case::of_broker(&"a listener holds it up"));

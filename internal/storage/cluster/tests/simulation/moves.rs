@@ -105,6 +105,7 @@ async fn an_unreachable_broker_leads_only_while_no_other_can() {
     let incarnation = new.cluster().view().versions.incarnation;
     sleep(seconds(70)).await;
     assert_eq!(epochs(&old), before);
+    old.await_conditions("broker-withdrawn").await;
     assert!(!old.cluster().takes_readers(1).await);
     old.storage.close().await.unwrap();
     assert!(within(seconds(1), async || new.shards() == SHARDS).await);
@@ -113,4 +114,5 @@ async fn an_unreachable_broker_leads_only_while_no_other_can() {
     new.cluster().set_unreachable(false);
     assert!(within(seconds(2), async || [old.shards(), new.shards()] == [SHARDS / 2; 2]).await);
     assert_eq!(new.cluster().view().versions.incarnation, incarnation);
+    old.await_conditions("").await;
 }
