@@ -145,7 +145,8 @@ pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
             flags.storage_checks.push(check_database(database, config.settings.clone(), &mut meta).await);
         }
         if let Some((bucket, url)) = bucket.zip(flags.bucket.as_ref()) {
-            let facts = examine_bucket(bucket, meta.as_deref()).await;
+            let connected = database.as_ref().map(|it| it as &dyn Database).zip(meta.as_deref());
+            let facts = examine_bucket(bucket, connected).await;
             flags.storage_checks.push(check_bucket(url, facts, meta.is_some()));
         }
     });
@@ -251,7 +252,7 @@ fn check_activity(check: &mut Check, name: &str, activity: ServerActivity, has_r
 }
 
 fn check_bucket(url: &str, facts: Result<BucketFacts, JoinError>, has_database: bool) -> Check {
-    let BucketFacts { upload_time, cleaning_error, has_cluster, keeps_versions, is_ahead_of_database } =
+    let BucketFacts { upload_time, cleaning_error, has_cluster, keeps_versions, has_other_database } =
         match facts {
             Ok(facts) => facts,
             Err(error) => {
@@ -271,7 +272,7 @@ fn check_bucket(url: &str, facts: Result<BucketFacts, JoinError>, has_database: 
         (upload_time > UPLOAD_TIME_MAX, &SLOW_BUCKET, format!("{} ms", upload_time.as_millis())),
         (has_database && !has_cluster, &MISMATCH, "no cluster has used this prefix".into()),
         (
-            is_ahead_of_database,
+            has_other_database,
             &MISMATCH,
             "the database is a copy, a former primary, or that of another cluster".into(),
         ),

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use crate::{
     bucket::Bucket,
-    mark::{Mark, Standing},
-    membership::{JoinError, TOKEN_KEY},
-    meta::Meta,
+    mark::Mark,
+    membership::{JoinError, TOKEN_KEY, needs_takeover},
+    meta::{Database, Meta},
     objects::{ObjectError, Objects},
 };
 
@@ -31,8 +31,8 @@ pub struct BucketFacts {
     pub has_cluster: bool,
     /// Whether the bucket keeps old versions of objects.
     pub keeps_versions: bool,
-    /// Whether the database lacks commits that the bucket has seen.
-    pub is_ahead_of_database: bool,
+    /// Whether the database lacks commits that the bucket has seen, or is a copy at another address.
+    pub has_other_database: bool,
 }
 
 /// Writes, reads, lists and deletes an object, and compares the bucket with the database if there is one.
@@ -41,7 +41,7 @@ pub struct BucketFacts {
 /// If an upload, a download or a call to the database fails.
 pub async fn examine_bucket(
     objects: Arc<dyn Objects>,
-    meta: Option<&dyn Meta>,
+    database: Option<(&dyn Database, &dyn Meta)>,
 ) -> Result<BucketFacts, JoinError> {
     let bucket = Bucket::new(objects, TEST_BYTES);
     let (objects, mark) = (&bucket.objects, Mark::read(&bucket, ATTEMPTS).await?);
@@ -63,10 +63,10 @@ pub async fn examine_bucket(
     let listed = bucket.call(BucketCall::List, 0, ATTEMPTS, || objects.list("test", None)).await;
     let deleted =
         bucket.call(BucketCall::Delete, 0, ATTEMPTS, || objects.delete(vec![TEST_KEY.into()])).await;
-    let is_ahead_of_database = match meta {
-        Some(meta) => mark.standing(meta).await? != Standing::Current,
+    let has_other_database = match database {
+        Some((database, meta)) => needs_takeover(&bucket, &mark, database, meta).await?,
         None => false,
     };
     let (cleaning_error, keeps_versions) = (listed.err().or(deleted.err()), mark.has_version());
-    Ok(BucketFacts { upload_time, cleaning_error, has_cluster, keeps_versions, is_ahead_of_database })
+    Ok(BucketFacts { upload_time, cleaning_error, has_cluster, keeps_versions, has_other_database })
 }

@@ -49,7 +49,10 @@ use tokio::{
 
 pub use self::error::JoinError;
 use self::health::Health;
-pub(crate) use self::token::{TOKEN_KEY, check_bucket};
+pub(crate) use self::{
+    owner::needs_takeover,
+    token::{TOKEN_KEY, check_bucket},
+};
 use crate::{
     conditions::causes::LEFT_CLUSTER,
     incarnation::Incarnation,

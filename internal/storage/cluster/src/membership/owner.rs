@@ -10,9 +10,10 @@ use tokio::time::sleep;
 
 use super::error::JoinError;
 use crate::{
+    bucket::Bucket,
     incarnation::Incarnation,
-    mark::{self, INTERVAL, Mark},
-    meta::{Lost, Meta},
+    mark::{self, INTERVAL, Mark, Standing},
+    meta::{Database, Lost, Meta},
     objects::{IncarnationId, ObjectError, Revision},
     shared::Shared,
 };
@@ -42,18 +43,30 @@ pub(super) enum Note {
     OldCommit(IncarnationId, i64),
 }
 
+/// Whether a broker on this database would first have to take the bucket over.
+pub(crate) async fn needs_takeover(
+    bucket: &Bucket,
+    mark: &Mark,
+    database: &dyn Database,
+    meta: &dyn Meta,
+) -> Result<bool, JoinError> {
+    Ok(mark.standing(meta).await? != Standing::Current
+        || objection(bucket, database, meta, false).await?.is_some())
+}
+
 /// Why this database needs the operator's permission to use the bucket, if it does.
 pub(super) async fn objection(
-    shared: &Shared,
+    bucket: &Bucket,
+    database: &dyn Database,
     meta: &dyn Meta,
     is_outdated: bool,
 ) -> Result<Option<String>, JoinError> {
     // Versions up to 0.3.0 write no such object.
-    let Some(revision) = read(shared).await? else {
+    let Some(revision) = read(bucket).await? else {
         return Ok(is_outdated.then(|| "it lacks the cluster's latest commits".into()));
     };
     let owner = Owner::parse(&revision.bytes);
-    let is_known = shared.environment.database.addresses().iter().any(|it| owner.addresses.contains(it))
+    let is_known = database.addresses().iter().any(|it| owner.addresses.contains(it))
         || (owner.instance.is_some() && owner.instance == meta.instance().await?);
     Ok(match (owner.addresses.last(), owner.old_commit) {
         (Some(address), _) if !is_known => Some(format!("the bucket belongs to {address}")),
@@ -74,7 +87,7 @@ pub(super) async fn note(
     let write = async {
         for _ in 0..ATTEMPTS {
             // Brokers may delete old versions only of the mark.
-            let seen = read(shared).await?.map(|it| Revision { version: None, ..it });
+            let seen = read(&shared.bucket).await?.map(|it| Revision { version: None, ..it });
             let old = seen.as_ref().map(|it| Owner::parse(&it.bytes)).unwrap_or_default();
             let mut new = match note {
                 Note::Membership => old.clone(),
@@ -113,8 +126,8 @@ pub(super) async fn keep(shared: &Shared, incarnation: &Incarnation) -> Result<I
     }
 }
 
-async fn read(shared: &Shared) -> Result<Option<Revision>, ObjectError> {
-    shared.bucket.call(BucketCall::Get, 0, ATTEMPTS, || shared.bucket.objects.revision(KEY)).await
+async fn read(bucket: &Bucket) -> Result<Option<Revision>, ObjectError> {
+    bucket.call(BucketCall::Get, 0, ATTEMPTS, || bucket.objects.revision(KEY)).await
 }
 
 impl Owner {

@@ -141,7 +141,7 @@ pub(super) async fn choose(
         let needs_check = mark.is_some() && (previous.is_none() || is_outdated);
         // If the database has each new mark, its own brokers are using the bucket. The first change may be a late write.
         let objection = if needs_check && changes < 2 {
-            objection(shared, &*meta.get(), is_outdated).await?
+            objection(&shared.bucket, &*shared.environment.database, &*meta.get(), is_outdated).await?
         } else {
             None
         };

@@ -24,8 +24,8 @@ use crate::{
     bucket::Bucket,
     check::{Checker, DamagedLog, Fault},
     incarnation::Incarnation,
-    mark::{Mark, Standing},
-    membership::{JoinError, check_bucket},
+    mark::Mark,
+    membership::{JoinError, check_bucket, needs_takeover},
     meta::{Condition, Database, Lost, Meta, ShardSet},
     objects::{IncarnationId, ObjectError, ObjectId, Objects},
 };
@@ -147,7 +147,8 @@ impl<'a> Repair<'a> {
         let is_copy = if self.bucket.is_database() {
             meta.has_moved().await?
         } else {
-            Mark::read(&self.bucket, ATTEMPTS).await?.standing(meta).await? != Standing::Current
+            let mark = Mark::read(&self.bucket, ATTEMPTS).await?;
+            needs_takeover(&self.bucket, &mark, self.database, meta).await?
         };
         if is_copy {
             return Err(RepairError::Copy);

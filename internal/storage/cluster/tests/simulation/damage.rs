@@ -288,7 +288,9 @@ async fn a_repair_changes_nothing_when_in_doubt() {
     let broker = Broker::start(&cluster, &topic, options(1)).await;
     assert!(matches!(repair(&cluster).await, Err(RepairError::InUse)));
     broker.storage.close().await.unwrap();
-    assert!(matches!(repair(&copy).await, Err(RepairError::Copy)));
+    for copy in [copy, cluster.with_database(cluster.backup())] {
+        assert!(matches!(repair(&copy).await, Err(RepairError::Copy)));
+    }
 
     let (host, random) = (cluster.host(), SeededRandom::new(9));
     let planned = Repair::plan(&host, Arc::new(host.clone()), &random, false).await.unwrap();
