@@ -99,6 +99,9 @@ impl Objects for SimHost {
         self.stall(key).await;
         if self.state.lock().upload_max.is_some_and(|max| pieces.iter().map(Bytes::len).sum::<usize>() > max)
         {
+            if self.state.lock().hangs_above_upload_max {
+                std::future::pending::<()>().await;
+            }
             return Err(ObjectError::Failed("413 Content Too Large".into()));
         }
         let (key, mut bytes) = (key.to_owned(), pieces.concat());

@@ -43,6 +43,7 @@ pub(crate) struct HostState {
     pub(crate) object_delay: Duration,
     pub(crate) drops_next_object_call: bool,
     pub(crate) upload_max: Option<usize>,
+    pub(crate) hangs_above_upload_max: bool,
     pub(crate) fails_renewals: bool,
     /// Another host of the database's URL, which comes first.
     pub(crate) other_server: Option<SimCluster>,
@@ -170,6 +171,11 @@ impl SimHost {
     /// Refuses larger uploads with the status 413, as a proxy does.
     pub fn set_upload_max(&self, bytes: Option<usize>) {
         self.state.lock().upload_max = bytes;
+    }
+
+    /// Never answers the uploads above that size, instead of refusing them.
+    pub fn set_hangs_above_upload_max(&self, hangs: bool) {
+        self.state.lock().hangs_above_upload_max = hangs;
     }
 
     /// Lets the renewals of the bucket's credentials fail. The last credentials stay valid.

@@ -21,7 +21,7 @@ use crate::{
 const KEY: &str = "owner";
 /// A database that is further behind may count as a backup, and one that is twice as far behind always does.
 const STANDBY_LAG_MAX: Duration = Duration::from_secs(300);
-/// The oldest addresses make room beyond this size.
+/// Beyond this size, the object drops its oldest addresses.
 const ADDRESS_BYTES_MAX: usize = 3000;
 const ATTEMPTS: usize = 5;
 

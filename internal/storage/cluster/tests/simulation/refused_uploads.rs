@@ -33,6 +33,21 @@ async fn only_batches_above_the_limit_keep_failing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn smaller_batches_soon_pass_a_proxy_that_refuses_or_hangs() {
+    for (hangs, fitting_bytes) in [(false, 900_000), (true, 400_000)] {
+        let (cluster, topic) = cluster(1).await;
+        let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+        broker.host.set_upload_max(Some(1_000_000));
+        broker.host.set_hangs_above_upload_max(hangs);
+        let too_large = timeout(seconds(30), broker.write(log, batch(0, 2 * MIB))).await;
+        assert_eq!(too_large, Ok(Err(AppendError::Moved)), "hangs: {hangs}");
+        let passes = async || broker.write(log, batch(0, fitting_bytes)).await.is_ok();
+        assert!(within(seconds(5), passes).await, "hangs: {hangs}");
+        assert!(broker.conditions().contains("bucket-fails"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn refused_merges_get_smaller_and_disturb_no_producer() {
     let (cluster, topic) = cluster(1).await;
     let broker = Broker::start(&cluster, &topic, Options { segment_bytes: 2 * MIB, ..options(1) }).await;
