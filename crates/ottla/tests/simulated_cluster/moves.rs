@@ -67,6 +67,27 @@ fn a_stopping_broker_stores_a_batch_that_kafkajs_sends_too_late() {
     });
 }
 
+#[test]
+fn metadata_names_a_leader_throughout_a_planned_move() {
+    simulate(3, |_| {
+        let site = Site::new();
+        let [leader, heir] = start(&site, "cluster.balance.enable=false");
+        let mut client = heir.kafka.client();
+        let mut shown_leader = || {
+            let topics = client.call(12, &MetadataRequest { topics: None, ..Default::default() }).topics;
+            assert!(topics.iter().flat_map(|it| &it.partitions).all(|it| it.leader_id >= 0), "{topics:?}");
+            topics.iter().find(|it| it.name == Some("orders".into())).unwrap().partitions[0].leader_id
+        };
+        let former = shown_leader();
+        let stopping = thread::spawn(move || drop(leader));
+        assert!((0..20_000).any(|_| {
+            thread::park_timeout(Duration::from_micros(500));
+            shown_leader() != former
+        }));
+        stopping.join().unwrap();
+    });
+}
+
 /// Sends a broker's clients to this socket.
 fn behind(balancer: &TcpListener, mut node: Node) -> Options {
     node.endpoints[0].port = balancer.local_addr().unwrap().port();

@@ -2,7 +2,7 @@
 //! version 12 on. Versions 10 and 11 have the field for the id too, but Kafka rejects its use. If this
 //! request creates a topic, the topic is ready when the response arrives.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Broker, CreateError, Topic, Topics,
@@ -16,7 +16,8 @@ use ottla_protocol::{
     },
 };
 use ottla_records::TopicId;
-use ottla_storage::{Log, conditions::Named};
+use ottla_storage::{ClusterView, Log, Shard, conditions::Named};
+use tokio::time::timeout;
 
 use crate::{
     context::{Call, Context},
@@ -33,6 +34,8 @@ const BY_ID_FROM: i16 = 12;
 /// The memory of a topic and of a partition while the response is built and encoded, in bytes.
 const TOPIC_BYTES: usize = 300;
 const PARTITION_BYTES: usize = 200;
+/// How long a response waits for the next leader of a moving partition.
+const MOVE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) fn handle(context: &Context, call: Call, request: MetadataRequest) -> Reply {
     Reply::Later(Box::pin(answer(context.clone(), call, request)))
@@ -82,6 +85,9 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
             })
         }));
     }
+    if context.broker().capabilities().moves_shards {
+        await_leaders(context.broker(), &Vec::from_iter(found_topics.iter().flatten())).await;
+    }
     let partitions: usize = found_topics.iter().flatten().map(|topic| topic.partitions.len()).sum();
     let space = ResponseMemory::wait(
         context.broker(),
@@ -112,6 +118,16 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
         ..MetadataResponse::default()
     };
     Ok(space.attach(frame(call.correlation_id, call.version, &response)?))
+}
+
+/// Hides the moment between two leaders. Kafka has none in a planned move, and pykafka's producer does not recover from it.
+async fn await_leaders(broker: &Broker, topics: &[&Arc<Topic>]) {
+    let is_settled = |view: &Arc<ClusterView>| {
+        let mut logs = topics.iter().flat_map(|topic| topic.partitions.iter());
+        view.is_outdated || logs.all(|log| view.leader(Shard::of_log(log.id())).node.is_some())
+    };
+    let mut views = broker.ownership().peers().changes();
+    let _ = timeout(MOVE_WAIT_MAX, views.wait_for(is_settled)).await;
 }
 
 async fn find(
