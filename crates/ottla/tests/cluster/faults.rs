@@ -230,13 +230,10 @@ fn the_others_take_over_a_thousand_partitions() {
     batch.push(&NewRecord { value: Some(&[b'v'; 500]), ..NewRecord::default() }).unwrap();
     let records = batch.build().unwrap();
     let data = |index| PartitionProduceData { index, records: records.clone().into(), ..Default::default() };
-    let topic = TopicProduceData {
-        name: "many".into(),
-        partition_data: (0..PARTITIONS).map(data).collect(),
-        ..Default::default()
+    let produce = |partition_data| {
+        let topic = TopicProduceData { name: "many".into(), partition_data, ..Default::default() };
+        ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() }
     };
-    let produce =
-        ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
     let end = |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
     let topic = ListOffsetsTopic {
         name: "many".into(),
@@ -250,24 +247,18 @@ fn the_others_take_over_a_thousand_partitions() {
         // Each broker takes the batches of its own partitions.
         for address in deployment.addresses() {
             let mut client = TestClient::connect(address);
-            let count =
-                |offsets: &mut dyn Iterator<Item = ErrorCode>| offsets.filter(|code| code.is_none()).count();
+            let mut own = Vec::new();
             assert!(
                 eventually(|| {
-                    count(&mut client.call(7, &list).topics[0].partitions.iter().map(|it| it.error_code))
-                        == 1000
+                    own = client.call(7, &list).topics.remove(0).partitions;
+                    own.retain(|it| it.error_code.is_none());
+                    own.len() == 1000
                 }),
                 "a broker leads its partitions"
             );
-            assert_eq!(
-                count(
-                    &mut client.call(9, &produce).responses[0]
-                        .partition_responses
-                        .iter()
-                        .map(|it| it.error_code)
-                ),
-                1000
-            );
+            let request = produce(own.iter().map(|it| data(it.partition_index)).collect());
+            let answers = client.call(9, &request).responses.remove(0).partition_responses;
+            assert_eq!(answers.iter().filter(|it| it.error_code.is_none()).count(), 1000);
         }
         let mut survivors = Vec::from_iter(
             [1, 2].map(|step| TestClient::connect(deployment.brokers[(round + step) % 3].address)),
