@@ -3,6 +3,7 @@
 mod background;
 mod backup;
 mod bypass;
+mod capture;
 mod clock;
 mod commits;
 mod compaction;

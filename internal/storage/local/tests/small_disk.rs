@@ -10,13 +10,16 @@ use std::{
 use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, ProducerInstance, Sequence, TimestampMs};
 use ottla_storage::{
     Access, BLOCK, CleanerPace, Clock, Compaction, Disk, DiskFile, FileKind, Log, LogSettings, ManualClock,
-    SeededRandom, Storage, SyncError,
+    SeededRandom, Storage, SyncError, SystemClock,
 };
 use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
 use ottla_testing_internal::{NOTHING, PATIENCE, PowerCut, SimDisk, eventually};
 use parking_lot::Mutex;
 
-use crate::{fixture, harness::Store};
+use crate::{
+    fixture,
+    harness::{self, Store},
+};
 
 const ROOT: &str = "/data";
 const MIB: u64 = 1 << 20;
@@ -494,4 +497,33 @@ async fn a_timestamp_that_stops_retention_shows_until_its_time_is_near() {
         assert!(eventually(|| small.store.store.conditions().cases("retention-fails").len() == expected));
     }
     small.store.close();
+}
+
+#[test]
+fn deleted_records_that_wait_for_the_bucket_cost_no_other_records() {
+    harness::simulated(async || {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), SmallDisk::on(RealDisk::new(false)));
+        let environment = Environment {
+            disk: disk.clone(),
+            clock: Arc::new(SystemClock::new()),
+            random: Arc::new(SeededRandom::new(1)),
+            faults: Arc::new(|fault: &str| panic!("{fault}")),
+        };
+        let store = LocalStorage::open(environment, dir.path(), &limited()).unwrap();
+        let (_capture, mut writer) = (store.capture(), fixture::Writer::new(&store));
+        let row = store.topics().create(ottla_conformance::topic(1, 2)).await.unwrap();
+        let [kept, purged] = [0, 1].map(|at| store.open_log(row.logs[at], expendable()));
+        for log in [&kept, &kept, &purged] {
+            for _ in 0..BATCHES {
+                writer.write(log, harness::batch(&"v".repeat(32_000), 1)).await;
+            }
+        }
+        store.delete_records(&purged, purged.bounds().high_watermark).await.unwrap();
+        harness::settle().await;
+        let held = purged.size();
+        disk.state.lock().foreign_bytes = LIMIT - LIMIT / 17;
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        assert_eq!((purged.size() < held, kept.bounds().log_start), (true, Offset::ZERO));
+        store.close().await.unwrap();
+    });
 }

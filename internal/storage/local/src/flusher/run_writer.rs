@@ -15,6 +15,7 @@ use crate::{
     flusher::queue::FlushQueue,
     gate::{Backlog, Turn},
     log::{LocalLog, UnsortedRest, note_flushed_damage, view::LogView},
+    remote_access::RemoteError,
     sealed::list::Unsorted,
     segment::{
         ActiveSegment, Segment,
@@ -139,17 +140,17 @@ impl RunWriter {
             return;
         }
         self.trim(log, &mut padding);
-        let (start, unsorted) = self.undeleted(log);
+        let removable = self.flush_queue.uncopied.removable_end(log);
+        let (start, unsorted) = self.unsorted_from(log, removable);
         let dropped = log.with(|view| {
             (view.flushed_end, view.unsorted) = (start, unsorted);
-            let deleted =
-                view.tail.partition_point(|entry| unsorted.is_none() && entry.next <= view.log_start);
+            let deleted = view.tail.partition_point(|entry| unsorted.is_none() && entry.next <= removable);
             let dropped = view.flushed(deleted);
             // The keeper may find nothing to seal as soon as this lock is free.
             self.flush_queue.mark_changed(log);
             // The next segment must not get the name of one that is being removed.
             let is_next = view.active.is_some_and(|active| active.base == view.flushed_end);
-            if view.flushed_end <= view.log_start && !is_next {
+            if view.flushed_end <= removable && !is_next {
                 view.active = None;
             }
             dropped
@@ -157,13 +158,12 @@ impl RunWriter {
         drop(dropped);
     }
 
-    /// The unsorted records of a log without the deleted batches, and their first offset.
-    fn undeleted(&self, log: &LocalLog) -> (Offset, Option<Unsorted>) {
-        let (tail_start, log_start, rest) =
-            log.with(|view| (view.tail_start(), view.log_start, UnsortedRest::of(log.id(), view)));
-        let Some(mut rest) = rest.filter(|it| it.unsorted.end > log_start) else { return (tail_start, None) };
+    /// The unsorted records of a log without the batches before `start`, and their first offset.
+    fn unsorted_from(&self, log: &LocalLog, start: Offset) -> (Offset, Option<Unsorted>) {
+        let (tail_start, rest) = log.with(|view| (view.tail_start(), UnsortedRest::of(log.id(), view)));
+        let Some(mut rest) = rest.filter(|it| it.unsorted.end > start) else { return (tail_start, None) };
         // After an error, the other batches stay. Sorting then reports it.
-        let _ = rest.choose_while(&self.files.sealed, &mut |batch| Ok(batch.next <= log_start));
+        let _ = rest.choose_while(&self.files.sealed, &mut |batch| Ok(batch.next <= start));
         (rest.start, Some(rest.unsorted))
     }
 
@@ -238,7 +238,11 @@ impl RunWriter {
     fn index_aborted(&self, log: &Arc<LocalLog>) -> io::Result<()> {
         while let Some((index, aborted)) = log.with(LogView::next_to_index) {
             let file = self.files.get_or_create(log.id(), index.base, Part::TxnIndex)?;
-            let longer = index.append(file.as_ref(), &aborted)?;
+            let longer = match index.append(file.as_ref(), &aborted) {
+                // The entries stay in memory until the file is downloaded.
+                Err(error) if RemoteError::is_not_local(&error) => break,
+                appended => appended?,
+            };
             match index.entries {
                 0 => self.flush_queue.mark_created(log.id(), index.base, false),
                 _ => self.flush_queue.mark_written(log.id(), index.base),

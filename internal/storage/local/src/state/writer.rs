@@ -40,6 +40,8 @@ pub(crate) type MakeSpace = Arc<dyn Fn(Purpose) -> bool + Send + Sync>;
 pub(super) struct Job {
     /// The purpose for which it needs disk space.
     pub(super) purpose: Purpose,
+    /// Whether its changes can wait for a cut that other changes cause.
+    pub(super) is_quiet: bool,
     pub(super) work: Work,
     pub(super) result: Option<Result<Erased, RequestError>>,
     pub(super) answer: oneshot::Sender<Result<Erased, StateStoreError>>,
@@ -85,7 +87,14 @@ impl Writer {
         while let Ok(first) = self.jobs.recv() {
             let mut batch = vec![first];
             batch.extend(self.jobs.try_iter().take(BATCH - 1));
+            let before = self.file.ledger.as_ref().map(|ledger| ledger.lock().commits());
             let done = self.do_batch(&mut batch);
+            if let Some(mut ledger) = self.file.ledger.as_ref().map(|ledger| ledger.lock())
+                && Some(ledger.commits()) > before
+                && batch.iter().any(|job| !job.is_quiet)
+            {
+                ledger.last_to_copy = ledger.commits();
+            }
             self.record_outcome(&mut batch, done);
             if let Some(fault) = self.faults.first() {
                 batch.iter_mut().for_each(|job| job.fail(RequestError::Fatal(fault.to_string())));

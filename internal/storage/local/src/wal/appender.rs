@@ -68,7 +68,7 @@ impl LocalAppender {
         (Self { intake, arena, inbox, task: Arc::default(), max_batch, space: None }, receiver)
     }
 
-    /// Makes the appender refuse batches while the disk is full.
+    /// Makes the appender refuse batches while the disk is full, and after the [deadline](super::deadline).
     pub(crate) fn watching(self, space: Arc<Space>) -> Self {
         Self { space: Some(space), ..self }
     }
@@ -91,8 +91,12 @@ impl LocalAppender {
         }
     }
 
-    fn disk_is_full(&self) -> bool {
-        self.space.as_ref().is_some_and(|space| space.is_full())
+    /// Why no batch is accepted at the moment. The appender of markers watches no space, and refuses nothing.
+    fn refusal(&self) -> Option<AppendError> {
+        if self.space.as_ref()?.is_full() {
+            return Some(AppendError::DiskFull);
+        }
+        self.inbox.deadline.has_passed().then_some(AppendError::Unavailable)
     }
 }
 
@@ -115,9 +119,9 @@ impl Appender for LocalAppender {
             Some(AppendError::Deleted)
         } else if let Err(error) = batch.check_size(self.max_batch) {
             Some(error)
-        } else if self.disk_is_full() {
-            self.inbox.refusals.lock().note(log.id(), Sender::of(&batch.header), &AppendError::DiskFull);
-            Some(AppendError::DiskFull)
+        } else if let Some(error) = self.refusal() {
+            self.inbox.refusals.lock().note(log.id(), Sender::of(&batch.header), &error);
+            Some(error)
         } else {
             let log: Arc<LocalLog> = log.downcast();
             let left = self.intake.add(&self.arena, log.clone(), batch, sender);

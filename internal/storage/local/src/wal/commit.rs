@@ -143,6 +143,11 @@ impl Commit {
         now: TimestampMs,
     ) {
         let Self { intakes, mut deliveries, parcels, placements, log_starts } = self;
+        let mut uncopied = flush_queue.uncopied.lock();
+        if let Some(changes) = &mut uncopied {
+            placements.iter().for_each(|it| changes.note(&it.append.log, it.append.header.length));
+            log_starts.iter().for_each(|new| changes.note(&new.log, 0));
+        }
         let mut new_bytes = 0;
         for run in placements.chunk_by(|one, other| one.parcel == other.parcel) {
             let log = &run[0].append.log;
@@ -204,6 +209,7 @@ impl Commit {
             flush_queue.mark_changed(&log);
             let _ = done.send(Ok(()));
         }
+        drop(uncopied);
         deliver(&intakes, deliveries);
     }
 

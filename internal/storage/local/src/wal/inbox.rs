@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::{
     arrivals::Arrivals,
+    deadline::WriteDeadline,
     deliveries::refuse,
     intake::{Intake, Parcel},
     sequencer::{LogState, Sequencer},
@@ -61,6 +62,7 @@ pub(crate) struct WalInbox {
     pub(crate) doorbell: Arc<Doorbell>,
     /// The batches that found the disk full, at an appender or in the WAL thread.
     pub(crate) refusals: Arc<Mutex<Refusals>>,
+    pub(crate) deadline: WriteDeadline,
 }
 
 impl WalInbox {

@@ -5,6 +5,7 @@ pub(crate) mod appender;
 mod arrivals;
 pub(crate) mod bypass;
 mod commit;
+mod deadline;
 mod deliveries;
 pub(crate) mod durable_end;
 pub(crate) mod inbox;

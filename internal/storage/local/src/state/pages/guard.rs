@@ -210,6 +210,6 @@ fn number_at(position: u64) -> u32 {
     (position / PAGE as u64 + 1) as u32
 }
 
-fn position_of(number: u32) -> u64 {
+pub(super) fn position_of(number: u32) -> u64 {
     u64::from(number.saturating_sub(1)) * PAGE as u64
 }

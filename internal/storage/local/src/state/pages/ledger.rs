@@ -1,6 +1,6 @@
 //! The ledger knows which commit last wrote each page. That takes 2 MiB of memory for each GiB of the database.
 
-use std::sync::Arc;
+use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
 
 use ottla_lean::SortedSet;
 use parking_lot::Mutex;
@@ -27,6 +27,10 @@ pub(in crate::state) struct Ledger {
     /// The new seal of page 1 and the new number of pages, once the open transaction has written its last frame.
     prepared: Option<(Seal, u32)>,
     pub(super) damage: PageDamage,
+    /// The position of each committed page in the journal. `None` until pages are [copied](super::copy).
+    pub(super) in_journal: Option<HashMap<u32, u64>>,
+    /// The last commit that makes a cut necessary.
+    pub(in crate::state) last_to_copy: u64,
 }
 
 impl Ledger {
@@ -59,6 +63,18 @@ impl Ledger {
         }
     }
 
+    /// Whether a page with this seal is the last committed version.
+    pub(super) fn is_current(&mut self, number: u32, seal: Seal) -> bool {
+        self.learn(number, seal.commit);
+        seal.commit == self.commit_of(number)
+    }
+
+    /// The pages from `first` on that one of these commits was the last to write. An unread page counts for commit 0.
+    pub(super) fn written_by(&self, commits: RangeInclusive<u64>, first: u32) -> impl Iterator<Item = u32> {
+        (first..=self.page_count())
+            .filter(move |it| *it != LOCK_PAGE && commits.contains(&self.commit_of(*it)))
+    }
+
     /// Whether a snapshot that includes the commit `snapshot` must have a later version of the page.
     pub(super) fn is_outdated(&self, number: u32, commit: u64, snapshot: u64) -> bool {
         let last = self.commit_of(number);
@@ -88,6 +104,7 @@ impl Ledger {
     /// SQLite begins the journal again only after a checkpoint has copied all of it.
     pub(super) fn restart_journal(&mut self) {
         self.copied = self.head.commit;
+        self.in_journal.iter_mut().for_each(HashMap::clear);
         self.damage.set_journal(false);
     }
 
@@ -122,8 +139,11 @@ impl Ledger {
         let (head, page_count) = self.prepared.take().filter(|_| is_committed)?;
         self.head = head;
         self.pages.resize(page_count as usize, BUILT);
-        for (_, number) in pending.into_iter().filter(|(_, number)| *number <= page_count) {
+        for (at, number) in pending.into_iter().filter(|(_, number)| *number <= page_count) {
             self.pages[number as usize - 1] = head.commit;
+            if let Some(frames) = &mut self.in_journal {
+                frames.insert(number, at);
+            }
         }
         Some(head.commit)
     }

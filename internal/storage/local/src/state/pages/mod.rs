@@ -11,7 +11,9 @@
 //! | `guard` | seals and verifies the pages of one connection |
 //! | `ledger`, `damage` | the commit number of each page of an open database, and its known damage |
 //! | `verify`, `scrub` | read all pages: of a snapshot, and beside the writer |
+//! | `copy` | copies the changed pages, for a bucket |
 
+mod copy;
 mod damage;
 mod guard;
 pub(crate) mod journal;
@@ -21,6 +23,8 @@ pub(crate) mod seal;
 mod verify;
 pub(super) mod vfs;
 
+pub use self::copy::StateCopy;
+pub(crate) use self::copy::{CommittedPages, PageVersions};
 pub(super) use self::{
     ledger::SharedLedger,
     scrub::PageScrubber,

@@ -58,6 +58,12 @@ impl Seal {
     }
 }
 
+/// The number that a page has in its seal. `None` if the page is damaged.
+pub(super) fn number_in(page: &[u8]) -> Option<u32> {
+    let number = u32::from_le_bytes(*page.get(PAGE - SEAL + 16..)?.first_chunk()?);
+    Seal::of(page, number).map(|_| number)
+}
+
 /// Whether a seal can replace the end of this page without changing the checksum of its frame.
 pub(super) fn has_space_for_seal(page: &[u8; PAGE]) -> bool {
     checksum([0; 2], &page[PAGE - SEAL..]) == [0; 2]

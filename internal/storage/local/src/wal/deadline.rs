@@ -1,0 +1,39 @@
+//! The time after which appenders refuse batches, for `bucket.max.lag`.
+//!
+//! The copier keeps moving it forward. So the refusal also begins if the copier hangs, or if the whole broker was frozen.
+
+use std::{
+    fmt,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_storage::Clock;
+
+#[derive(Default)]
+pub(crate) struct WriteDeadline {
+    /// Empty while there is no deadline.
+    clock: OnceLock<Arc<dyn Clock>>,
+    monotonic_ms: AtomicU64,
+}
+
+impl WriteDeadline {
+    pub(crate) fn set(&self, clock: Arc<dyn Clock>, monotonic: Duration) {
+        self.monotonic_ms.store(monotonic.as_millis().try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.clock.get_or_init(|| clock);
+    }
+
+    pub(super) fn has_passed(&self) -> bool {
+        let deadline = || Duration::from_millis(self.monotonic_ms.load(Ordering::Relaxed));
+        self.clock.get().is_some_and(|clock| clock.monotonic() >= deadline())
+    }
+}
+
+impl fmt::Debug for WriteDeadline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WriteDeadline").field("monotonic_ms", &self.monotonic_ms).finish_non_exhaustive()
+    }
+}
