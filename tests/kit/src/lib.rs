@@ -8,6 +8,7 @@
 //! - [`SimDisk`] is a disk in memory that records all operations.
 //! - [`PowerCut`] uses such a record to compute what a disk may contain after a power failure.
 //! - [`SimMachine`] does the same for a whole broker, including its state database.
+//! - [`SimBucket`] is a bucket in memory, with faults.
 //! - [`FailingDisk`] fails at a chosen operation.
 //! - [`Process`] is a child process that ends with its test.
 //! - [`servers`] starts Postgres and an S3 server.
@@ -33,6 +34,8 @@ mod sealing;
 mod security;
 pub mod servers;
 #[cfg(feature = "broker")]
+mod sim_bucket;
+#[cfg(feature = "broker")]
 mod sim_disk;
 #[cfg(feature = "broker")]
 mod sim_machine;
@@ -51,6 +54,7 @@ pub use self::{
     power_cut::{Forgets, NOTHING, PowerCut, Recording},
     sealing::await_sealing,
     security::Security,
+    sim_bucket::SimBucket,
     sim_disk::{Data, Image, Op, SimDisk},
     sim_machine::{MachineImage, MachineRecording, SimMachine},
     tls::Authority,

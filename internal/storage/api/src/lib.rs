@@ -15,6 +15,7 @@
 //! - `conditions` is the table of the broker's health, and `time` judges the age of data after a jump of the clock.
 
 mod admission;
+mod backup;
 mod capabilities;
 mod clock;
 pub mod clock_numbers;
@@ -28,6 +29,7 @@ mod groups;
 mod log;
 mod log_transactions;
 mod metrics;
+mod objects;
 mod offsets;
 mod peers;
 mod producers;
@@ -38,11 +40,13 @@ mod security;
 mod settings;
 mod state_error;
 mod storage;
+mod tiering;
 mod time;
 mod topics;
 mod transactions;
 
 pub use admission::Admission;
+pub use backup::BackupStatus;
 pub use capabilities::Capabilities;
 pub use clock::{Clock, ManualClock, SystemClock, WallTime};
 pub use cluster::{
@@ -63,6 +67,9 @@ pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransact
 pub use metrics::{
     BucketCall, BucketCalls, BucketMetrics, Counter, Histogram, LogMemory, LogTraffic, SortingMetrics,
     StorageMemory, StorageMetrics,
+};
+pub use objects::{
+    BUCKET_TOKEN_KEY, Creation, ObjectError, Objects, Revision, SINGLE_BROKER_TOKEN, bucket_folder,
 };
 pub use offsets::{
     Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
@@ -85,6 +92,7 @@ pub use security::{
 pub use settings::{SettingStore, SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
 pub use state_error::StateStoreError;
 pub use storage::{DataDir, Storage, StorageError};
+pub use tiering::{Tiering, Tiers};
 pub use time::{IMPLAUSIBLE_JUMP, STORED_TIME_BYTES, TimeJudge};
 pub use topics::{
     CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, ProducerIdBlock, TopicRow, TopicState, TopicStore,

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `storage` | [`ClusterStorage`]: the storage traits |
 //! | [`meta`], [`objects`] | the two traits that carry all I/O of logs and membership |
-//! | `postgres`, `s3` | their implementations, and the stores of topics, groups and users |
+//! | `postgres` | their implementations in the database, and the stores of topics, groups and users |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
 //! | `incarnation`, `append`, `intake`, `outbox`, `follower`, `moves`, `upkeep_state` | the parts of that state; `membership`, `write`, `log` and `upkeep` drive them |
 //! | `assignment` | the broker that should own each shard |
@@ -56,7 +56,6 @@ mod peers;
 mod postgres;
 mod repair;
 mod rope;
-mod s3;
 mod shared;
 mod storage;
 mod upkeep;
@@ -69,11 +68,11 @@ pub use import::{Import, ImportedLog};
 pub use log::ClusterLog;
 pub use membership::JoinError;
 pub use options::{Environment, Options, Spawn, StateStores};
+pub use ottla_storage_objects::{S3, S3Error, S3Options, open_bucket};
 pub use postgres::{
     Blobs, Move, Postgres, PostgresUrlError, ServerFacts,
     activity::{ConnectionUse, HeldSnapshot, ServerActivity},
     import::{Identity, ImportError},
 };
 pub use repair::{Loss, Repair, RepairError};
-pub use s3::{S3, S3Error, S3Options, open_bucket};
 pub use storage::{ClusterAppender, ClusterStorage};

@@ -15,15 +15,6 @@ pub(crate) static BUCKET_FAILS: Cause = Cause {
     command: None,
     ends_after: None,
 };
-pub(crate) static NOT_RENEWED: Cause = Cause {
-    code: "bucket-credentials-not-renewed",
-    severity: Severity::Warning,
-    what: "The broker cannot renew its credentials for the bucket.",
-    why: "It uses the last ones, which expire within minutes. Then all calls to the bucket fail.",
-    fix: "Check the service that issues them, such as the metadata service, the pod identity agent or STS.",
-    command: None,
-    ends_after: None,
-};
 pub(crate) static OBJECTS_DAMAGED: Cause = Cause {
     code: "objects-damaged",
     severity: Severity::Problem,

@@ -16,6 +16,9 @@ pub enum JoinError {
     /// The database has had another bucket so far.
     #[error("this database belongs to another bucket or prefix; give all brokers the same --bucket")]
     OtherBucket,
+    /// A broker without a database keeps its copy in the bucket.
+    #[error("this bucket holds the copy of a single broker; give the cluster another bucket or prefix")]
+    SingleBroker,
     /// The cluster has a bucket, but none was given.
     #[error("this cluster keeps its records in a bucket; name it with --bucket")]
     NeedsBucket,

@@ -1,7 +1,8 @@
 //! Checks that the bucket belongs to the database.
 
 use bytes::Bytes;
-use ottla_storage::{BucketCall, Random};
+pub(crate) use ottla_storage::BUCKET_TOKEN_KEY as TOKEN_KEY;
+use ottla_storage::{BucketCall, Random, SINGLE_BROKER_TOKEN};
 
 use super::error::JoinError;
 use crate::{
@@ -9,9 +10,6 @@ use crate::{
     meta::Meta,
     objects::{NO_BUCKET_TOKEN, ObjectError, new_token},
 };
-
-/// The key of the object that ties a bucket to its database.
-pub(crate) const TOKEN_KEY: &str = "cluster";
 
 /// Checks that the bucket and the database have the same token. With different buckets, brokers would write records that
 /// the others cannot read.
@@ -30,6 +28,7 @@ pub(crate) async fn check_bucket(
     let objects = &bucket.objects;
     match bucket.call(BucketCall::Get, 0, 2, || objects.get(TOKEN_KEY, 0..64)).await {
         Ok(stored) if stored == token => {}
+        Ok(stored) if stored == SINGLE_BROKER_TOKEN => return Err(JoinError::SingleBroker),
         Ok(_) if !is_confirmed => return Err(JoinError::OtherDatabase),
         Ok(_) | Err(ObjectError::Missing(_)) if is_confirmed => return Err(JoinError::OtherBucket),
         Ok(_) | Err(ObjectError::Missing(_)) => {

@@ -113,6 +113,8 @@ async fn a_wrong_bucket_is_refused() {
         ));
     }
     assert!(matches!(empty.with_bucket_of(&one).open(options(2).node).await, Err(JoinError::OtherDatabase)));
+    empty.replace_object("cluster", Some(ottla_storage::SINGLE_BROKER_TOKEN.into()));
+    assert!(matches!(empty.open(options(2).node).await, Err(JoinError::SingleBroker)));
 }
 
 #[tokio::test(start_paused = true)]

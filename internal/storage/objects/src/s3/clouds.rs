@@ -12,6 +12,7 @@ use object_store::{
     client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
     path::Path,
 };
+use ottla_storage::{Creation, ObjectError, Objects, Revision};
 use tokio::time::sleep;
 
 use super::{
@@ -22,7 +23,6 @@ use super::{
     renewal::Renewals,
     transport::Transport,
 };
-use crate::objects::{ObjectError, Objects, Revision};
 
 /// Google allows one change of an object each second. Brokers that start together all write the token and the mark.
 const THROTTLED: &str = "429 Too Many Requests";
@@ -112,6 +112,10 @@ impl Objects for CloudBucket {
             Cloud::Google => Revision { bytes: found.bytes, tag: found.version, version: None },
             Cloud::Azure { .. } => found,
         }))
+    }
+
+    async fn create(&self, key: &str, bytes: Bytes) -> Result<Creation, ObjectError> {
+        Ok(if self.replace(key, bytes, None).await? { Creation::Stored } else { Creation::Exists })
     }
 
     async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {

@@ -1,4 +1,4 @@
-//! The calls that are the same for all stores: reading, listing and deleting below a cluster's prefix.
+//! The calls that are the same for all stores: reading, listing and deleting below a prefix.
 
 use std::{future::ready, ops::Range};
 
@@ -6,20 +6,17 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::{Error as StoreError, GetOptions, GetResult, ObjectStore, path::Path};
 use ottla_lean::SortedMap;
+use ottla_storage::{ObjectError, Revision};
 
 use super::S3Error;
-use crate::objects::{ObjectError, Revision};
+use crate::limits::{PAGE, REVISION_BYTES_MAX};
 
-/// The most keys that S3 lists or deletes in one request.
-const PAGE: usize = 1000;
-/// How much of a [`Revision`] is read.
-const REVISION_BYTES_MAX: usize = 4096;
 /// A part of the error with which `object_store` refuses a whole object instead of a range.
 const NOT_PARTIAL: &str = "non-partial response";
 /// The ways in which stores write quotation marks in the XML of an error.
 const QUOTES: [&str; 4] = ["&#39;", "&#34;", "&apos;", "&quot;"];
 
-/// The common beginning of a cluster's keys. Its methods are those of [`Objects`](crate::objects::Objects).
+/// The common beginning of all keys. Its methods are those of [`Objects`](ottla_storage::Objects).
 #[derive(Debug)]
 pub(super) struct Prefix(Path);
 
@@ -144,7 +141,9 @@ impl Prefix {
 
 /// Reads the beginning of a download, up to this length.
 async fn receive(download: GetResult, len: usize) -> Result<Bytes, ObjectError> {
-    let (mut bytes, mut pieces) = (Vec::with_capacity(len), download.into_stream());
+    let announced = download.range.end.saturating_sub(download.range.start);
+    let (mut bytes, mut pieces) =
+        (Vec::with_capacity(announced.min(len as u64) as usize), download.into_stream());
     while let Some(piece) = pieces.try_next().await.map_err(failed)? {
         let space = len - bytes.len();
         bytes.extend_from_slice(&piece[..space.min(piece.len())]);

@@ -29,6 +29,7 @@ use object_store::{
     path::Path,
     signer::{SignedUrlOptions, Signer},
 };
+use ottla_storage::{Creation, ObjectError, Objects, Revision};
 use thiserror::Error;
 
 use self::{
@@ -38,7 +39,6 @@ use self::{
     renewal::Renewals,
     transport::Transport,
 };
-use crate::objects::{ObjectError, Objects, Revision};
 
 /// The object with which checksums are tried.
 const CHECKSUM_KEY: &str = "test/checksum";
@@ -80,6 +80,9 @@ pub enum S3Error {
          The variable AWS_ENDPOINT_URL names a server other than Amazon's"
     )]
     Url,
+    /// The URL may mean a folder, but is wrong.
+    #[error("write a folder as file:///PATH, with three slashes, and a bucket as s3://BUCKET/PREFIX")]
+    FolderUrl,
     /// There are no credentials.
     #[error(
         "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or on EC2 \
@@ -292,6 +295,15 @@ impl Objects for S3 {
         self.prefix.revision(&self.store, key).await
     }
 
+    async fn create(&self, key: &str, bytes: Bytes) -> Result<Creation, ObjectError> {
+        match self.store.put_opts(&self.prefix.path(key), bytes.into(), PutMode::Create.into()).await {
+            Ok(_) => Ok(Creation::Stored),
+            Err(StoreError::Precondition { .. } | StoreError::AlreadyExists { .. }) => Ok(Creation::Exists),
+            Err(error) if refuses_conditions(&error) => Ok(Creation::Unsupported),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
     async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {
         let mode = match seen.map(|it| it.tag.clone()) {
             _ if self.lacks_conditions.load(Ordering::Relaxed) => PutMode::Overwrite,
@@ -307,10 +319,7 @@ impl Objects for S3 {
                 self.put(key, vec![bytes]).await?
             }
             Err(StoreError::Precondition { .. } | StoreError::AlreadyExists { .. }) => return Ok(false),
-            Err(error)
-                if matches!(error, StoreError::NotImplemented { .. })
-                    || NO_CONDITIONS.iter().any(|it| error.to_string().contains(it)) =>
-            {
+            Err(error) if refuses_conditions(&error) => {
                 self.put(key, vec![bytes]).await?;
                 self.lacks_conditions.store(true, Ordering::Relaxed);
             }
@@ -354,6 +363,11 @@ impl Objects for S3 {
 fn retries() -> RetryConfig {
     let backoff = BackoffConfig { init_backoff: Duration::from_millis(25), ..BackoffConfig::default() };
     RetryConfig { max_retries: 1, backoff, ..RetryConfig::default() }
+}
+
+fn refuses_conditions(error: &StoreError) -> bool {
+    matches!(error, StoreError::NotImplemented { .. })
+        || NO_CONDITIONS.iter().any(|it| error.to_string().contains(it))
 }
 
 fn is_url(text: &str) -> bool {

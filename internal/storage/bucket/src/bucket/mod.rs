@@ -1,0 +1,331 @@
+//! Blocking calls to a bucket. One thread runs all requests, and ends with the last [`Bucket`].
+//!
+//! Invariants:
+//! - A read returns the bytes that were written under that key, or an error.
+//! - Each call ends: it has a time limit, and can be cancelled.
+//! - A write that has failed may still take effect. So callers never use its key for other bytes.
+
+mod blocks;
+mod data_id;
+mod requests;
+mod streams;
+
+use std::{
+    io,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_budget::BucketPlan;
+use ottla_lean::task::{JoinHandle, block_thread_on, spawn_on};
+use ottla_storage::{BoxFuture, BucketCall, BucketCalls, Creation, Objects};
+use thiserror::Error;
+use tokio::{
+    runtime::{Builder, Handle},
+    sync::{Notify, oneshot},
+    time::timeout,
+};
+
+use self::requests::{Requests, no_answer};
+pub use self::{
+    blocks::BLOCK_BYTES,
+    data_id::DataId,
+    streams::{Chunk, Downloads, Listing, Uploads},
+};
+
+const OBJECT_MIB_MAX: usize = 8;
+const PARALLEL_MAX: usize = 4;
+/// The keys in one deletion. Azure takes no more in a request.
+const DELETED_KEYS_MAX: usize = 256;
+
+/// The reasons why a call to the bucket fails.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+pub enum BucketError {
+    /// There is no object with this key.
+    #[error("the bucket has no object {0}")]
+    Missing(String),
+    /// The object with this key has wrong bytes, or too few.
+    #[error("the object {0} in the bucket is damaged")]
+    Damaged(String),
+    /// The call may succeed later. A change may have taken effect.
+    #[error("cannot use the bucket: {0}")]
+    Unavailable(Arc<str>),
+}
+
+/// The name and the limits of a [`Bucket`].
+#[derive(Clone, Debug)]
+pub struct BucketOptions {
+    /// The URL, for messages and for the data directory's file `bucket`.
+    pub url: String,
+    /// The size at which writers begin another object.
+    pub object_bytes: usize,
+    /// How many uploads of one stream run at a time.
+    pub parallel: usize,
+    /// The memory for reading remote files.
+    pub cache_bytes: usize,
+    /// Whether the operator accepts a store without conditional writes.
+    pub trusts_create: bool,
+}
+
+impl BucketOptions {
+    /// Divides the bucket's share of the memory. Cuts and pieces each have a stream, which fills one object while it uploads others.
+    pub fn new(url: &str, memory_bytes: usize) -> Self {
+        let plan = BucketPlan::of(memory_bytes);
+        let stream_mib = (plan.transfers / 2) >> 20;
+        let object_mib = (stream_mib / 3).clamp(1, OBJECT_MIB_MAX);
+        let parallel = (stream_mib / object_mib).saturating_sub(1).clamp(1, PARALLEL_MAX);
+        Self {
+            url: url.trim_end_matches('/').into(),
+            object_bytes: object_mib << 20,
+            parallel,
+            cache_bytes: plan.cache,
+            trusts_create: false,
+        }
+    }
+}
+
+/// A handle of the bucket. Positions and lengths are those of an object's content, without its checksums.
+#[derive(Clone, Debug)]
+pub struct Bucket {
+    shared: Arc<SharedByHandles>,
+    cancellation: Arc<Cancellation>,
+    time_limit: Duration,
+}
+
+#[derive(Debug)]
+struct SharedByHandles {
+    options: BucketOptions,
+    requests: Arc<Requests>,
+    runtime: Handle,
+    /// Dropping it ends the thread.
+    _running: oneshot::Sender<()>,
+}
+
+impl Bucket {
+    /// Starts the thread. This sends no request.
+    pub fn new(objects: Arc<dyn Objects>, options: BucketOptions) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().thread_name("ottla-bucket-io").build()?;
+        let (running, ended) = oneshot::channel();
+        let requests = Arc::new(Requests::new(objects));
+        let shared =
+            SharedByHandles { options, requests, runtime: runtime.handle().clone(), _running: running };
+        thread::Builder::new().name("ottla-bucket".into()).spawn(move || {
+            let _ = runtime.block_on(ended);
+            runtime.shutdown_background();
+        })?;
+        Ok(Self { shared: Arc::new(shared), cancellation: Arc::default(), time_limit: Duration::MAX })
+    }
+
+    /// See [`BucketOptions::url`].
+    pub fn url(&self) -> &str {
+        &self.shared.options.url
+    }
+
+    /// See [`BucketOptions::object_bytes`].
+    pub fn object_bytes(&self) -> usize {
+        self.shared.options.object_bytes
+    }
+
+    /// See [`BucketOptions::parallel`].
+    pub fn parallel(&self) -> usize {
+        self.shared.options.parallel.max(1)
+    }
+
+    /// See [`BucketOptions::cache_bytes`].
+    pub fn cache_bytes(&self) -> usize {
+        self.shared.options.cache_bytes
+    }
+
+    /// Stores an object.
+    pub fn write(&self, key: &str, bytes: Bytes) -> Result<(), BucketError> {
+        self.start_write(key, &bytes).wait()
+    }
+
+    /// Reads exactly this range, in one request. The caller bounds its size.
+    pub fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, BucketError> {
+        self.start_read(key, range).wait()
+    }
+
+    /// Begins a [`read`](Self::read).
+    pub fn start_read(&self, key: &str, range: Range<u64>) -> Pending<Bytes> {
+        let key = key.to_owned();
+        self.start(|requests| async move {
+            if range.is_empty() {
+                return Ok(Bytes::new());
+            }
+            let content = requests.get(&key, blocks::covering(&range)).await?;
+            let start = range.start % BLOCK_BYTES as u64;
+            let end = start + (range.end - range.start);
+            if end > content.len() as u64 {
+                return Err(BucketError::Damaged(key));
+            }
+            Ok(content.slice(start as usize..end as usize))
+        })
+    }
+
+    /// Whether there is such an object, even a damaged one.
+    pub fn exists(&self, key: &str) -> Result<bool, BucketError> {
+        Ok(self.read_plain(key)?.is_some())
+    }
+
+    /// Deletes objects. Missing ones are no error.
+    pub fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
+        keys.chunks(DELETED_KEYS_MAX).map(<[String]>::to_vec).try_for_each(|keys| {
+            self.start(|requests| async move {
+                requests.send(BucketCall::Delete, &|| requests.objects.delete(keys.clone())).await
+            })
+            .wait()
+        })
+    }
+
+    /// Makes the running and all later calls of this handle fail, and those of its clones and children.
+    pub fn cancel(&self) {
+        self.cancellation.is_set.store(true, Ordering::SeqCst);
+        self.cancellation.changes.notify_waiters();
+    }
+
+    /// Whether this handle or a parent was cancelled.
+    pub fn is_cancelled(&self) -> bool {
+        self.cancellation.has_happened()
+    }
+
+    /// A handle that can be cancelled without this one.
+    #[must_use]
+    pub fn child(&self) -> Self {
+        let (parent, changes) = (Some(self.cancellation.clone()), self.cancellation.changes.clone());
+        Self {
+            cancellation: Arc::new(Cancellation { is_set: false.into(), parent, changes }),
+            ..self.clone()
+        }
+    }
+
+    /// A clone whose requests each end within this time, with all their attempts.
+    #[must_use]
+    pub fn with_time_limit(&self, time_limit: Duration) -> Self {
+        Self { time_limit, ..self.clone() }
+    }
+
+    /// The requests of all handles, in the order of [`BucketCall::ALL`].
+    pub fn calls(&self) -> [BucketCalls; BucketCall::ALL.len()] {
+        self.shared.requests.calls.lock().clone()
+    }
+
+    /// See [`Objects::renewal_failure`].
+    pub fn renewal_failure(&self) -> Option<String> {
+        self.shared.requests.objects.renewal_failure()
+    }
+
+    /// See [`BucketOptions::trusts_create`].
+    pub(crate) fn trusts_create(&self) -> bool {
+        self.shared.options.trusts_create
+    }
+
+    /// Stores a small object unless its key is taken. Only [`read_small`](Self::read_small) tells whose bytes it has.
+    pub(crate) fn create(&self, key: &str, bytes: &Bytes) -> Result<(), BucketError> {
+        self.create_plain(key, blocks::encode(key, bytes).concat().into()).map(drop)
+    }
+
+    /// Reads an object that [`create`](Self::create) has stored.
+    pub(crate) fn read_small(&self, key: &str) -> Result<Bytes, BucketError> {
+        let stored = self.read_plain(key)?.ok_or_else(|| BucketError::Missing(key.into()))?;
+        blocks::decode(key, 0..1, stored).ok_or_else(|| BucketError::Damaged(key.into()))
+    }
+
+    /// Creates a small object without checksums. It overwrites if the store has no other way and the operator accepts that.
+    pub(crate) fn create_plain(&self, key: &str, bytes: Bytes) -> Result<Creation, BucketError> {
+        let (key, may_overwrite) = (key.to_owned(), self.trusts_create());
+        self.start(|requests| async move {
+            let creation =
+                requests.send(BucketCall::Put, &|| requests.objects.create(&key, bytes.clone())).await?;
+            if creation == Creation::Unsupported && may_overwrite {
+                return requests.put(&key, vec![bytes]).await.map(|()| Creation::Stored);
+            }
+            Ok(creation)
+        })
+        .wait()
+    }
+
+    /// The first stored bytes of an object, unverified.
+    pub(crate) fn read_plain(&self, key: &str) -> Result<Option<Bytes>, BucketError> {
+        let key = key.to_owned();
+        let found = self.start(|requests| async move {
+            requests.send(BucketCall::Get, &|| requests.objects.revision(&key)).await
+        });
+        Ok(found.wait()?.map(|revision| revision.bytes))
+    }
+
+    fn start_write(&self, key: &str, bytes: &Bytes) -> Pending<()> {
+        let (key, pieces) = (key.to_owned(), blocks::encode(key, bytes));
+        self.start(|requests| async move { requests.put(&key, pieces).await })
+    }
+
+    fn start<T: Send + 'static, F>(&self, call: impl FnOnce(Arc<Requests>) -> F) -> Pending<T>
+    where
+        F: Future<Output = Result<T, BucketError>> + Send + 'static,
+    {
+        self.spawn(Box::pin(call(self.shared.requests.clone())))
+    }
+
+    fn spawn<T: Send + 'static>(&self, call: BoxFuture<Result<T, BucketError>>) -> Pending<T> {
+        let (cancellation, limit) = (self.cancellation.clone(), self.time_limit);
+        let task = spawn_on(&self.shared.runtime, async move {
+            tokio::select! {
+                biased;
+                () = cancellation.wait() => Err(BucketError::Unavailable("the request was cancelled".into())),
+                result = timeout(limit, call) => result.unwrap_or_else(|_| Err(no_answer(limit))),
+            }
+        });
+        Pending { task, _thread: self.shared.clone() }
+    }
+}
+
+/// A running call. Dropping it cancels the call.
+#[derive(Debug)]
+#[must_use]
+pub struct Pending<T> {
+    task: JoinHandle<Result<T, BucketError>>,
+    _thread: Arc<SharedByHandles>,
+}
+
+impl<T: 'static> Pending<T> {
+    /// Blocks until the call has ended.
+    pub fn wait(mut self) -> Result<T, BucketError> {
+        block_thread_on(&mut self.task).map_err(|error| BucketError::Unavailable(error.to_string().into()))?
+    }
+}
+
+impl<T> Drop for Pending<T> {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+#[derive(Debug, Default)]
+struct Cancellation {
+    is_set: AtomicBool,
+    parent: Option<Arc<Self>>,
+    /// All handles of a bucket share it.
+    changes: Arc<Notify>,
+}
+
+impl Cancellation {
+    fn has_happened(&self) -> bool {
+        self.is_set.load(Ordering::SeqCst) || self.parent.as_deref().is_some_and(Self::has_happened)
+    }
+
+    async fn wait(&self) {
+        loop {
+            let changed = self.changes.notified();
+            if self.has_happened() {
+                return;
+            }
+            changed.await;
+        }
+    }
+}

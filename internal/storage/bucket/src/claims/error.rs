@@ -1,0 +1,92 @@
+//! The mistakes with a bucket, and their remedies. `docs/run/bucket-mistakes.md` lists them for users.
+
+use std::{io, path::PathBuf};
+
+use ottla_storage_local::{LocalStorageError, StateError};
+use thiserror::Error;
+
+use crate::bucket::BucketError;
+
+const KEEP_BUCKETS_DATA: &str = "To continue with the bucket's data, use --restore with an empty directory";
+const KEEP_OWN_DATA: &str = "To continue with this directory's data, run `ottla storage leave-bucket`, and use an empty bucket or prefix";
+
+/// The reasons why a data directory cannot use or leave a bucket.
+#[derive(Debug, Error)]
+pub enum ClaimError {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error(
+        "{url} has the copy of another data directory. {KEEP_BUCKETS_DATA}; that stops the other broker. \
+         For a separate broker, use another bucket or prefix"
+    )]
+    InUse { url: String },
+    #[error(
+        "another broker has taken over {url}. This data directory is intact, and may have records that the other \
+         broker lacks. {KEEP_BUCKETS_DATA}. {KEEP_OWN_DATA}"
+    )]
+    Replaced { url: String },
+    #[error(
+        "this data directory is older than its copy in {url}, as a snapshot of the disk would be. \
+         {KEEP_BUCKETS_DATA}. {KEEP_OWN_DATA}"
+    )]
+    Behind { url: String },
+    #[error(
+        "this data directory was copied or moved, and the original may still use {url}. If this one replaces the \
+         original, run `ottla storage keep-bucket`. Otherwise run `ottla storage leave-bucket`, and use another bucket or none"
+    )]
+    Copied { url: String },
+    #[error(
+        "{url} no longer has the copy of this data directory: its disk is not mounted, or its objects were deleted. \
+         If the copy is lost, stop the broker, run `ottla storage leave-bucket`, and use an empty bucket or prefix"
+    )]
+    Emptied { url: String },
+    #[error(
+        "this data directory has its copy in {own}, and {url} lacks that copy or its latest changes. Correct --bucket. \
+         To change the bucket, copy all objects while the broker is stopped, or run `ottla storage leave-bucket` to begin a new copy"
+    )]
+    OtherUrl { own: String, url: String },
+    #[error(
+        "{url} belongs to a cluster. Add --cluster to join that cluster, or use another bucket or prefix"
+    )]
+    OfCluster { url: String },
+    #[error(
+        "{url} has no conditional writes, so two brokers that start together could destroy the copy. \
+         Upgrade the store, or accept that risk with bucket.unfenced=true"
+    )]
+    Unfenced { url: String },
+    #[error("{url} and the data directory must not be inside each other. Use a folder on another disk")]
+    Nested { url: String },
+    #[error("this data directory has lost its data, and has a copy in {url}. {KEEP_BUCKETS_DATA}")]
+    NoData { url: String },
+    #[error(
+        "some records of this data directory are only in its bucket. Turn off remote.storage.enable and let the broker \
+         download them, or make a complete directory with `ottla storage restore URL`. If the bucket is lost, add --lose-remote"
+    )]
+    HasRemoteFiles,
+    #[error("a restore into {} was interrupted: repeat it with --restore", dir.display())]
+    Incomplete { dir: PathBuf },
+    #[error("{} is no data directory with a bucket", dir.display())]
+    NoBucket { dir: PathBuf },
+    #[error("{} is damaged, or comes from a later version. {KEEP_BUCKETS_DATA}. {KEEP_OWN_DATA}", path.display())]
+    DamagedFile { path: PathBuf },
+    #[error("cannot use {}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+    #[error(transparent)]
+    Directory(#[from] LocalStorageError),
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+impl ClaimError {
+    /// Whether the bucket has another owner or later data, so that the broker must stop. Other errors can pass.
+    pub fn is_fatal(&self) -> bool {
+        matches!(
+            self,
+            Self::InUse { .. }
+                | Self::Replaced { .. }
+                | Self::Behind { .. }
+                | Self::Copied { .. }
+                | Self::OfCluster { .. }
+        )
+    }
+}

@@ -1,0 +1,75 @@
+//! The claims in the bucket, and the token that keeps clusters out.
+
+use bytes::Bytes;
+use ottla_storage::{BUCKET_TOKEN_KEY, Creation, SINGLE_BROKER_TOKEN};
+
+use super::ClaimError;
+use crate::bucket::{Bucket, BucketError};
+
+const PREFIX: &str = "claims";
+
+/// A claim in the bucket, compared with a token.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Found {
+    Missing,
+    Own,
+    Foreign,
+    Damaged,
+}
+
+/// Refuses the bucket of a cluster. This writes nothing.
+pub fn check_kind(bucket: &Bucket) -> Result<(), ClaimError> {
+    match bucket.read_plain(BUCKET_TOKEN_KEY)? {
+        // A cluster's token is hexadecimal. Anything else is that of a single broker, perhaps with damage.
+        Some(token) if !token.is_empty() && token.iter().all(u8::is_ascii_hexdigit) => {
+            Err(ClaimError::OfCluster { url: bucket.url().into() })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Marks the bucket as that of a single broker. Creating the mark again must fail, which tests the store's conditional writes.
+pub(super) fn reserve(bucket: &Bucket) -> Result<(), ClaimError> {
+    let is_refused =
+        || bucket.create_plain(BUCKET_TOKEN_KEY, SINGLE_BROKER_TOKEN.into()).map(|it| it == Creation::Exists);
+    if is_refused()? || bucket.trusts_create() || is_refused()? {
+        // A cluster may have been quicker.
+        return check_kind(bucket);
+    }
+    Err(ClaimError::Unfenced { url: bucket.url().into() })
+}
+
+pub(super) fn find(bucket: &Bucket, number: u64, token: u64) -> Result<Found, BucketError> {
+    match bucket.read_small(&key(number)) {
+        Ok(stored) if stored == content(token) => Ok(Found::Own),
+        Ok(_) => Ok(Found::Foreign),
+        Err(BucketError::Missing(_)) => Ok(Found::Missing),
+        Err(BucketError::Damaged(_)) => Ok(Found::Damaged),
+        Err(error) => Err(error),
+    }
+}
+
+/// Creates a claim if its number is free. Returns whether it has this token now.
+pub(super) fn create(bucket: &Bucket, number: u64, token: u64) -> Result<bool, BucketError> {
+    bucket.create(&key(number), &content(token))?;
+    Ok(bucket.read_small(&key(number))? == content(token))
+}
+
+/// The highest number of a claim, or 0.
+pub(super) fn newest(bucket: &Bucket) -> Result<u64, BucketError> {
+    let parse = |text: String| {
+        let number = !u64::from_str_radix(text.rsplit_once('/')?.1, 16).ok()?;
+        // The catalog has 32 bits for the number.
+        (u32::try_from(number).is_ok() && key(number) == text).then_some(number)
+    };
+    bucket.list(PREFIX, None).find_map(|key| key.map(parse).transpose()).unwrap_or(Ok(0))
+}
+
+/// The number is inverted, so that a listing begins with the newest claim.
+fn key(number: u64) -> String {
+    format!("{PREFIX}/{:016x}", !number)
+}
+
+fn content(token: u64) -> Bytes {
+    format!("ottla-claim-1 {token}\n").into()
+}

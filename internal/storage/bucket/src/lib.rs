@@ -1,0 +1,25 @@
+//! The copy of one broker's data directory in a bucket. `docs/internals/bucket.md` explains the design.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `open` | [`open()`], which the server calls |
+//! | `bucket` | [`Bucket`]: blocking calls, with checksums and time limits |
+//! | [`claims`] | which data directory may write to the bucket |
+//! | [`cuts`] | the format of cuts and bases |
+//! | [`pieces`] | uploads the files of a base |
+//! | `copier` | the threads that cut, take bases, and delete the expired history |
+//! | `source` | reads remote files for the storage |
+//! | [`restore`] | makes a data directory from the bucket, and checks the copy |
+
+mod bucket;
+pub mod claims;
+mod copier;
+pub mod cuts;
+mod open;
+pub mod pieces;
+pub mod restore;
+mod source;
+
+pub use bucket::{BLOCK_BYTES, Bucket, BucketError, BucketOptions, Chunk, DataId, Downloads, Listing, Pending, Uploads};
+pub use copier::{Copier, CopyOptions};
+pub use open::{OpenError, open};

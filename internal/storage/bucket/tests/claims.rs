@@ -1,0 +1,313 @@
+//! The mistakes with a bucket: each is refused, and changes nothing.
+
+use std::{fs, path::Path, sync::Arc, thread, time::Duration};
+
+use ottla_simulator::simulate;
+use ottla_storage::{BucketCall, Clock, SystemClock, SystemRandom, Tiering};
+use ottla_storage_bucket::{
+    Bucket, BucketError, BucketOptions,
+    claims::{self, BUCKET_FILE, Claim, ClaimError},
+    cuts::Target,
+};
+use ottla_storage_local::{Environment, RealDisk, STATE_FILE};
+use ottla_storage_tools::{inspect, repair::Repair};
+use ottla_testing_internal::SimBucket;
+use tempfile::TempDir;
+
+use crate::{
+    calls::{connect, folder, simulated},
+    harness::{Machine, pass_seconds},
+};
+
+macro_rules! assert_refused {
+    ($result:expr, $error:ident) => {{
+        let result = $result;
+        assert!(matches!(result, Err(ClaimError::$error { .. })), "{result:?}");
+    }};
+}
+
+/// A data directory without a broker.
+pub struct Directory {
+    root: TempDir,
+    environment: Environment,
+}
+
+impl Directory {
+    pub fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join(STATE_FILE), "").unwrap();
+        let environment = Environment {
+            disk: Arc::new(RealDisk::new(false)),
+            clock: Arc::new(SystemClock::new()),
+            random: Arc::new(SystemRandom::open().unwrap()),
+            faults: Arc::new(|fault| panic!("{fault}")),
+        };
+        Self { root, environment }
+    }
+
+    pub fn start(&self, bucket: &Bucket) -> Result<Claim, ClaimError> {
+        self.check(bucket)?;
+        Claim::take(&self.environment, self.path(), bucket)
+    }
+
+    pub fn take_over(&self, bucket: &Bucket) -> Result<Claim, ClaimError> {
+        Claim::take_over(&self.environment, self.path(), bucket)
+    }
+
+    fn check(&self, bucket: &Bucket) -> Result<(), ClaimError> {
+        claims::check(&*self.environment.disk, self.path(), bucket)
+    }
+
+    fn path(&self) -> &Path {
+        self.root.path()
+    }
+
+    fn note(&self) -> Vec<u8> {
+        fs::read(self.path().join(BUCKET_FILE)).unwrap()
+    }
+
+    fn set_note(&self, bytes: &[u8]) {
+        fs::write(self.path().join(BUCKET_FILE), bytes).unwrap();
+    }
+}
+
+fn claimed() -> (SimBucket, Bucket, Directory, Claim) {
+    let (store, dir) = (SimBucket::default(), Directory::new());
+    let bucket = simulated(&store);
+    let claim = dir.start(&bucket).unwrap();
+    (store, bucket, dir, claim)
+}
+
+#[test]
+fn only_a_takeover_replaces_a_broker() {
+    let (store, bucket, first, claim) = claimed();
+    let (second, puts) = (Directory::new(), store.requests(BucketCall::Put));
+    assert_refused!(second.start(&bucket), InUse);
+    assert_eq!(store.requests(BucketCall::Put), puts);
+    assert_eq!(second.take_over(&bucket).unwrap().number(), 2);
+    assert_refused!(claim.watch(), Replaced);
+    assert_refused!(first.check(&bucket), Replaced);
+    assert_eq!(second.start(&bucket).unwrap().number(), 3);
+}
+
+#[test]
+fn one_of_several_new_brokers_wins_a_faulty_bucket_and_keeps_it() {
+    simulate(6, |seed| {
+        let store = SimBucket::new(seed);
+        store.set_faults(50);
+        let run = || {
+            let (dir, bucket) = (Directory::new(), simulated(&store));
+            let results = Vec::from_iter((0..60).map(|_| dir.start(&bucket)));
+            let has_won = results.iter().any(Result::is_ok);
+            assert_ne!(has_won, results.iter().any(|it| it.as_ref().is_err_and(ClaimError::is_fatal)));
+            has_won
+        };
+        let won = thread::scope(|scope| [(); 3].map(|()| scope.spawn(run)).map(|it| it.join().unwrap()));
+        assert_eq!(won.iter().filter(|has_won| **has_won).count(), 1);
+    });
+}
+
+#[test]
+fn only_the_owner_starts_during_an_outage() {
+    simulate(1, |_| {
+        let (store, bucket, dir, _) = claimed();
+        store.stall(Some(""));
+        let clock = SystemClock::new();
+        dir.check(&bucket).unwrap();
+        assert!(clock.monotonic() < Duration::from_secs(4));
+        assert!(!dir.start(&bucket).unwrap_err().is_fatal());
+        assert_refused!(Directory::new().check(&bucket), Bucket);
+        store.stall(None);
+        assert_eq!(dir.start(&bucket).unwrap().number(), 2);
+    });
+}
+
+#[test]
+fn a_copied_directory_needs_a_decision() {
+    let (_store, bucket, original, claim) = claimed();
+    let [moved, staging] = [(); 2].map(|()| Directory::new());
+    for copy in [&moved, &staging] {
+        copy.set_note(&original.note());
+        assert_refused!(copy.check(&bucket), Copied);
+    }
+    assert!(!claims::leave(&*staging.environment.disk, staging.path(), false).unwrap());
+    assert_refused!(staging.check(&bucket), InUse);
+    staging.start(&simulated(&SimBucket::default())).unwrap();
+    claim.confirm().unwrap();
+    assert_eq!(claims::keep(&*moved.environment.disk, moved.path()).unwrap(), bucket.url());
+    moved.start(&bucket).unwrap();
+    assert_refused!(claim.confirm(), Replaced);
+}
+
+#[test]
+fn a_new_url_must_have_the_copy() {
+    let (store, _bucket, dir, claim) = claimed();
+    let at_new_url = |store: &SimBucket| connect(store.objects(), "sim://new/");
+    assert_refused!(dir.check(&at_new_url(&SimBucket::default())), OtherUrl);
+    assert_refused!(dir.check(&at_new_url(&claimed().0)), OtherUrl);
+    claim.note_cut(2).unwrap();
+    assert_refused!(dir.check(&at_new_url(&store)), OtherUrl);
+    claim.note_cut(1).unwrap();
+    dir.start(&at_new_url(&store)).unwrap();
+    assert_eq!(claims::bucket_of(&*dir.environment.disk, dir.path()).unwrap().unwrap(), "sim://new");
+}
+
+#[test]
+fn an_idle_broker_notices_an_emptied_bucket() {
+    let (store, bucket, dir, claim) = claimed();
+    let gets = store.requests(BucketCall::Get);
+    (0..100).for_each(|_| claim.watch().unwrap());
+    assert_eq!(store.requests(BucketCall::Get) - gets, 105);
+    bucket.delete(&store.keys()).unwrap();
+    assert_refused!((0..20).try_for_each(|_| claim.watch()), Emptied);
+    assert_refused!(claim.watch(), Emptied);
+    assert_refused!(dir.start(&bucket), Emptied);
+    assert!(store.keys().is_empty());
+    Directory::new().start(&bucket).unwrap();
+    assert!(claim.watch().unwrap_err().is_fatal());
+}
+
+#[test]
+fn the_bucket_of_a_cluster_is_refused() {
+    let store = SimBucket::default();
+    store.replace_object("cluster", Some("0f".repeat(16).into()));
+    assert_refused!(Directory::new().start(&simulated(&store)), OfCluster);
+    assert_refused!(Directory::new().take_over(&simulated(&store)), OfCluster);
+    assert_eq!(store.requests(BucketCall::Put), 0);
+}
+
+#[test]
+fn a_store_without_conditional_writes_needs_consent() {
+    let (store, dir) = (SimBucket::default(), Directory::new());
+    store.ignore_conditions();
+    assert_refused!(dir.start(&simulated(&store)), Unfenced);
+    let options = BucketOptions { trusts_create: true, ..BucketOptions::new("sim://bucket", 0) };
+    let bucket = Bucket::new(store.objects(), options).unwrap();
+    dir.start(&bucket).unwrap();
+    assert_refused!(Directory::new().start(&bucket), InUse);
+}
+
+#[test]
+fn a_damaged_claim_or_line_does_not_end_the_copy() {
+    let (store, bucket, dir, claim) = claimed();
+    store.keys().iter().for_each(|key| store.damage(key));
+    claim.confirm().unwrap();
+    let start_with_damage = |places: &[usize]| {
+        let mut note = dir.note();
+        places.iter().for_each(|&at| note[at] ^= 1);
+        dir.set_note(&note);
+        dir.start(&bucket)
+    };
+    start_with_damage(&[15]).unwrap();
+    start_with_damage(&[4096 + 15]).unwrap();
+    assert_refused!(start_with_damage(&[15, 4096 + 15]), DamagedFile);
+}
+
+#[test]
+fn a_directory_that_has_lost_its_data_does_not_continue_the_copy() {
+    let (_store, bucket, dir, _) = claimed();
+    fs::remove_file(dir.path().join(STATE_FILE)).unwrap();
+    assert_refused!(dir.check(&bucket), NoData);
+}
+
+#[test]
+fn a_folder_that_is_not_mounted_is_an_outage() {
+    let (root, dir) = (tempfile::tempdir().unwrap(), Directory::new());
+    let [mount, away] = ["mount", "away"].map(|name| root.path().join(name));
+    let bucket = folder(&mount);
+    assert!(dir.check(&bucket).unwrap_err().to_string().contains("mounted?"));
+    fs::create_dir(&mount).unwrap();
+    assert!(claims::shares_file_system(dir.path(), bucket.url()));
+    let claim = dir.start(&bucket).unwrap();
+
+    fs::rename(&mount, &away).unwrap();
+    fs::create_dir(&mount).unwrap();
+    dir.check(&bucket).unwrap();
+    assert_refused!(dir.start(&bucket), Emptied);
+    assert_refused!(claim.confirm(), Emptied);
+    for result in
+        [bucket.write("a/b", "x".into()), bucket.read("a/b", 0..1).map(drop), bucket.delete(&["a/b".into()])]
+    {
+        assert!(matches!(result, Err(BucketError::Unavailable(_))), "{result:?}");
+    }
+    fs::remove_dir(&mount).expect("the mount point is empty");
+
+    fs::rename(&away, &mount).unwrap();
+    claim.confirm().unwrap();
+}
+
+#[test]
+fn a_folder_and_the_data_directory_are_not_inside_each_other() {
+    let dir = Directory::new();
+    assert_refused!(dir.check(&folder(dir.path())), Nested);
+    assert_refused!(dir.check(&folder(&dir.path().join("copy"))), Nested);
+    let inner = dir.path().join("data");
+    assert_refused!(claims::check(&*dir.environment.disk, &inner, &folder(dir.path())), Nested);
+}
+
+#[test]
+fn a_snapshot_does_not_continue_after_later_cuts() {
+    simulate(1, |_| {
+        let machine = Machine::new(0);
+        let (store, path) = (machine.open(), machine.path().join(BUCKET_FILE));
+        let snapshot = fs::read(&path).unwrap();
+        store.create(1);
+        store.close();
+        fs::write(path, snapshot).unwrap();
+        assert_refused!(claims::check(&*machine.disk, machine.path(), &machine.bucket()), Behind);
+    });
+}
+
+#[test]
+fn the_numbers_of_deleted_claims_are_not_used_again() {
+    simulate(1, |_| {
+        let machine = Machine::new(0);
+        machine.open().close();
+        let bucket = machine.bucket();
+        bucket.delete(&Vec::from_iter(bucket.list("claims", None).map(Result::unwrap))).unwrap();
+        assert_refused!(Directory::new().start(&bucket), InUse);
+        assert_eq!(Directory::new().take_over(&bucket).unwrap().number(), 2);
+    });
+}
+
+#[test]
+fn a_directory_leaves_its_bucket_and_fills_another() {
+    simulate(1, |_| {
+        for is_tiered in [false, true] {
+            let mut machine = Machine::new(0);
+            machine.settings.tiering =
+                is_tiered.then(|| Tiering { local_bytes: Some(0), ..Tiering::default() });
+            let store = machine.open();
+            let (log, values) =
+                (store.create(1), Vec::from_iter((0..20).map(|number| format!("{number:10000}"))));
+            for value in &values {
+                store.append(log, value);
+            }
+            store.base();
+            pass_seconds(70);
+            let local_start = store.log(log).tiers().unwrap().local_start.0 as usize;
+            assert_eq!(local_start > 0, is_tiered);
+            let leave = |may_lose_remote| claims::leave(&*machine.disk, machine.path(), may_lose_remote);
+            assert_refused!(leave(true), Directory);
+            store.close();
+
+            if is_tiered {
+                assert_refused!(leave(false), HasRemoteFiles);
+                assert!(leave(true).unwrap());
+                Repair::plan(machine.path()).unwrap().apply().unwrap();
+            }
+            assert!(!leave(false).unwrap());
+            inspect::check(machine.path(), &mut |problem| panic!("{problem}")).unwrap();
+            assert!(machine.restore(Target::Newest).unwrap().values(log) == values);
+            machine.sim = SimBucket::default();
+            let left = machine.open().values(log);
+            // The repair may find evicted records in the write-ahead log.
+            assert!(
+                values.ends_with(&left) && left.len() >= values.len() - local_start,
+                "{} are left",
+                left.len()
+            );
+            assert!(machine.restore(Target::Newest).unwrap().values(log) == left);
+        }
+    });
+}

@@ -1,0 +1,12 @@
+//! The tests of the copy in a bucket.
+
+mod calls;
+mod claims;
+mod copier;
+mod harness;
+mod healing;
+mod history;
+mod pieces;
+mod remote;
+mod restore;
+mod tiering;

@@ -1,0 +1,227 @@
+//! A bucket in memory, with faults, for a single broker.
+
+use std::{
+    fmt,
+    future::pending,
+    ops::{Bound, Range},
+    sync::Arc,
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ottla_lean::{SortedMap, task::spawn};
+use ottla_storage::{BucketCall, Creation, ObjectError, Objects, Random, Revision, SeededRandom};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+/// The keys in one answer, as with S3.
+const PAGE: usize = 1000;
+/// The pause before a stalled call checks again.
+const STALL_PAUSE: Duration = Duration::from_millis(20);
+/// A call that has failed may take effect this much later.
+const LATE_MS_MAX: u64 = 10_000;
+
+type Contents = SortedMap<String, Bytes>;
+
+/// A bucket as one host reaches it. Clones share the objects, the faults and the counters.
+#[derive(Clone)]
+pub struct SimBucket {
+    contents: Arc<Mutex<Contents>>,
+    link: Arc<Mutex<Link>>,
+    random: Arc<SeededRandom>,
+}
+
+/// The faults and the requests of one host.
+#[derive(Default)]
+struct Link {
+    is_down: bool,
+    delay: Duration,
+    stalled_prefix: Option<String>,
+    faulty_percent: u64,
+    ignores_conditions: bool,
+    requests: [u64; BucketCall::ALL.len()],
+}
+
+impl SimBucket {
+    /// An empty bucket. The seed decides the faults.
+    pub fn new(seed: u64) -> Self {
+        Self { contents: Arc::default(), link: Arc::default(), random: Arc::new(SeededRandom::new(seed)) }
+    }
+
+    /// A clone for a broker.
+    pub fn objects(&self) -> Arc<dyn Objects> {
+        Arc::new(self.clone())
+    }
+
+    /// The same objects, with separate faults and counters.
+    #[must_use]
+    pub fn other_host(&self) -> Self {
+        Self { link: Arc::default(), ..self.clone() }
+    }
+
+    /// An independent copy without faults.
+    #[must_use]
+    pub fn snapshot(&self) -> Self {
+        Self { contents: Arc::new(Mutex::new(self.contents.lock().clone())), ..Self::default() }
+    }
+
+    /// Makes all calls fail, or work again.
+    pub fn set_down(&self, is_down: bool) {
+        self.link.lock().is_down = is_down;
+    }
+
+    /// Sets the time that each call takes.
+    pub fn set_delay(&self, delay: Duration) {
+        self.link.lock().delay = delay;
+    }
+
+    /// Makes the calls for keys with this prefix wait.
+    pub fn stall(&self, prefix: Option<&str>) {
+        self.link.lock().stalled_prefix = prefix.map(Into::into);
+    }
+
+    /// Sets the share of calls that are refused, lose their answer, take effect late, or never end.
+    pub fn set_faults(&self, percent: u64) {
+        self.link.lock().faulty_percent = percent;
+    }
+
+    /// Makes `create` overwrite objects, as some stores do.
+    pub fn ignore_conditions(&self) {
+        self.link.lock().ignores_conditions = true;
+    }
+
+    /// All keys, in order.
+    pub fn keys(&self) -> Vec<String> {
+        self.contents.lock().keys().cloned().collect()
+    }
+
+    /// The stored bytes of an object.
+    pub fn object(&self, key: &str) -> Option<Bytes> {
+        self.contents.lock().get(&key.to_owned()).cloned()
+    }
+
+    /// Stores or deletes an object without a request. Returns its previous bytes.
+    pub fn replace_object(&self, key: &str, bytes: Option<Bytes>) -> Option<Bytes> {
+        match bytes {
+            Some(bytes) => self.contents.lock().insert(key.into(), bytes),
+            None => self.contents.lock().remove(&key.to_owned()),
+        }
+    }
+
+    /// Flips a bit in the middle of an object.
+    pub fn damage(&self, key: &str) {
+        let mut bytes = self.object(key).expect("the object exists").to_vec();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        self.replace_object(key, Some(bytes.into()));
+    }
+
+    /// The length of all objects.
+    pub fn bytes(&self) -> usize {
+        self.contents.lock().values().map(Bytes::len).sum()
+    }
+
+    /// How many requests of this kind the host has sent.
+    pub fn requests(&self, kind: BucketCall) -> u64 {
+        self.link.lock().requests[kind as usize]
+    }
+
+    async fn call<T>(
+        &self,
+        kind: BucketCall,
+        key: &str,
+        call: impl FnOnce(&mut Contents, String) -> T + Send + 'static,
+    ) -> Result<T, ObjectError> {
+        self.link.lock().requests[kind as usize] += 1;
+        let delay = self.link.lock().delay;
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        while self.link.lock().stalled_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix)) {
+            sleep(STALL_PAUSE).await;
+        }
+        let refusal = ObjectError::Failed("503 Service Unavailable".into());
+        if self.link.lock().is_down {
+            return Err(refusal);
+        }
+        let (contents, key) = (self.contents.clone(), key.to_owned());
+        let apply = move || call(&mut contents.lock(), key);
+        if self.random.next_u64() % 100 >= self.link.lock().faulty_percent {
+            return Ok(apply());
+        }
+        match self.random.next_u64() % 8 {
+            0 => pending().await,
+            1 | 2 => drop(apply()),
+            3 | 4 => {
+                let delay = Duration::from_millis(self.random.next_u64() % LATE_MS_MAX);
+                spawn(async move {
+                    sleep(delay).await;
+                    apply();
+                });
+            }
+            _ => {}
+        }
+        Err(refusal)
+    }
+}
+
+impl Default for SimBucket {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
+impl fmt::Debug for SimBucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SimBucket").finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl Objects for SimBucket {
+    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        self.call(BucketCall::Put, key, move |all, key| drop(all.insert(key, pieces.concat().into()))).await
+    }
+
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let bytes = self.revision(key).await?.ok_or_else(|| ObjectError::Missing(key.into()))?.bytes;
+        let [start, end] = [range.start, range.end].map(|at| at.min(bytes.len() as u64) as usize);
+        Ok(bytes.slice(start..end))
+    }
+
+    async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError> {
+        let found = self.call(BucketCall::Get, key, |all, key| all.get(&key).cloned()).await?;
+        Ok(found.map(|bytes| Revision { bytes, ..Revision::default() }))
+    }
+
+    async fn create(&self, key: &str, bytes: Bytes) -> Result<Creation, ObjectError> {
+        Ok(if self.replace(key, bytes, None).await? { Creation::Stored } else { Creation::Exists })
+    }
+
+    async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {
+        let (seen, overwrites) = (seen.map(|it| it.bytes.clone()), self.link.lock().ignores_conditions);
+        self.call(BucketCall::Put, key, move |all, key| {
+            let is_stored = overwrites || all.get(&key) == seen.as_ref();
+            all.extend(is_stored.then_some((key, bytes)));
+            is_stored
+        })
+        .await
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
+        let first = keys.first().cloned().unwrap_or_default();
+        self.call(BucketCall::Delete, &first, move |all, _| keys.iter().for_each(|key| drop(all.remove(key))))
+            .await
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
+        let prefix = format!("{prefix}/");
+        let after = after.unwrap_or_default().max(prefix.as_str()).to_owned();
+        self.call(BucketCall::List, &prefix, move |all, prefix| {
+            let later = all.range((Bound::Excluded(after), Bound::Unbounded)).map(|(key, _)| key);
+            later.take_while(|key| key.starts_with(&prefix)).take(PAGE).cloned().collect()
+        })
+        .await
+    }
+}
