@@ -1,7 +1,8 @@
-//! The files of a data directory, and those of Apache Kafka.
+//! The files of a data directory, its copy in a bucket, and the files of Apache Kafka.
 
 #![no_main]
 
+mod bucket;
 mod data_directory;
 mod kafka_directory;
 mod state;
@@ -33,6 +34,8 @@ const PARSERS: &[Parser] = &[
     Parser::new("state-unsealed", state::unsealed).with_mib(16),
     Parser::new("state-sealed", state::sealed).with_mib(16),
     Parser::new("sealed-directory", data_directory::sealed_directory).with_mib(1),
+    Parser::new("bucket-cut", ottla_storage_bucket::cuts::fuzz),
+    Parser::new("bucket-batches", bucket::restored_batches).with_mib(4),
 ];
 
 #[global_allocator]

@@ -23,8 +23,9 @@ pub mod directory {
         bad_blocks::read_around_bad_blocks,
         data_dir_parts::{DataDirParts, is_unused},
         dir_lock::DirLock,
-        file_names::{LOCK_FILE, RESERVE_FILE},
+        file_names::{BUCKET_FILE, LOCK_FILE, RESERVE_FILE},
         local::{lock, state_file},
+        parent_dirs::sync_parents_during,
         system::mount_id,
     };
 }
@@ -36,6 +37,11 @@ pub mod recovery {
         log::{epochs::Epochs, transactions::LogTransactions, view::LogView},
         recovery::{RecoveringLog, Replay, replay, unknown_logs},
     };
+}
+
+/// The logs of a directory that is restored from a bucket.
+pub mod restored {
+    pub use crate::recovery::restored::RestoredLogs;
 }
 
 /// Replaces files by those of a repair. A start finishes an interrupted swap.

@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Runs `work`, and meanwhile syncs the directories above `dir` on its file system.
-pub(crate) fn sync_parents_during<T>(dir: &Path, work: impl FnOnce() -> T) -> io::Result<T> {
+pub fn sync_parents_during<T>(dir: &Path, work: impl FnOnce() -> T) -> io::Result<T> {
     thread::scope(|scope| {
         let syncing =
             thread::Builder::new().name("start".into()).spawn_scoped(scope, || sync_parents(dir))?;

@@ -6,6 +6,7 @@
 
 mod error;
 mod log;
+pub(crate) mod restored;
 
 use std::{
     collections::{HashMap, HashSet, hash_map::Entry},
@@ -29,6 +30,7 @@ use crate::{
     checkpoint::{Checkpoint, Checkpoints},
     disk::write_zeros,
     options::Options,
+    remote::RemoteFiles,
     rewrite_range::rewrite_range,
     segment::files::{Part, SegmentFiles, parse_dir_name},
     wal::replay::{Scan, WalError, scan},
@@ -93,17 +95,17 @@ impl Recovered {
 /// Reads the files and repairs what a crash left. Producers found in the WAL count as active at `now`,
 /// because the timestamps in their batches come from clients.
 pub(crate) fn recover(
-    disk: &Arc<dyn Disk>,
     files: &SegmentFiles,
+    remote: Option<&RemoteFiles>,
     wal_dir: PathBuf,
     checkpoint_dir: PathBuf,
     known: &KnownLogs,
     options: &Options,
     now: TimestampMs,
 ) -> Result<Recovered, RecoveryError> {
-    let checkpoints = Checkpoints::load(disk.clone(), checkpoint_dir)?;
+    let checkpoints = Checkpoints::load(files.disk().clone(), checkpoint_dir)?;
     let unreadable_frame = checkpoints.unreadable_frame().map(|(path, at)| (path.to_path_buf(), at));
-    recover_from(disk, files, wal_dir, checkpoints, known, options, now).map_err(|error| {
+    recover_from(files, remote, wal_dir, checkpoints, known, options, now).map_err(|error| {
         match (error, unreadable_frame) {
             (error @ (RecoveryError::Wal(_) | RecoveryError::Segment { .. }), Some((path, at))) => {
                 RecoveryError::BesideCheckpoint { error: Box::new(error), path, at }
@@ -114,16 +116,18 @@ pub(crate) fn recover(
 }
 
 fn recover_from(
-    disk: &Arc<dyn Disk>,
     files: &SegmentFiles,
+    remote: Option<&RemoteFiles>,
     wal_dir: PathBuf,
     checkpoints: Checkpoints,
     known: &KnownLogs,
     options: &Options,
     now: TimestampMs,
 ) -> Result<Recovered, RecoveryError> {
-    let checkpoint = checkpoints.current();
+    let (disk, checkpoint) = (files.disk(), checkpoints.current());
     let unknown = unknown_logs(files, checkpoint, known)?;
+    let failure = |(path, error)| RecoveryError::Io { path, error };
+    remote.map_or(Ok(()), |remote| remote.prepare_wal(files, &checkpoint.sealed)).map_err(failure)?;
     let Replay { logs, producers, wal, entries: replayed } =
         replay(disk, &checkpoints, &wal_dir, known, options, now)?;
     let first_incarnation = checkpoints.is_new() && wal.live.is_empty();
@@ -136,6 +140,9 @@ fn recover_from(
     // Even a directory that was shut down cleanly may be a copy, whose original has gone on.
     let epoch =
         if first_incarnation { checkpoint.epoch } else { lowest_epoch(now).max(checkpoint.epoch + 1) };
+    if let Some(remote) = remote {
+        logs.iter().try_for_each(|(id, log)| remote.prepare_log(files, *id, &log.view)).map_err(failure)?;
+    }
     // Quiet logs have no directory, and one listing is quicker than asking for each.
     let dirs =
         disk.list(files.root()).map_err(|error| RecoveryError::Io { path: files.root().into(), error })?;
@@ -148,6 +155,9 @@ fn recover_from(
         if let Entry::Vacant(entry) = recovered.entry(*id) {
             entry.insert(Box::new(RecoveringLog::empty().finish(*id, files, dirs.contains(id))?));
         }
+    }
+    if let Some(remote) = remote {
+        recovered.values().flat_map(|log| &log.view.segments).for_each(|segment| remote.update(segment));
     }
     for path in &wal.superfluous {
         disk.remove_file(path).map_err(|error| RecoveryError::Io { path: path.clone(), error })?;
@@ -344,8 +354,7 @@ mod tests {
         let increment = Increment { replay_from: 0, changed, ..Increment::default() };
         checkpoints.write(increment).unwrap();
         let options = Options::default();
-        recover(&shared, &files, "/wal".into(), "/checkpoint".into(), &known, &options, TimestampMs(0))
-            .unwrap();
+        recover(&files, None, "/wal".into(), "/checkpoint".into(), &known, &options, TimestampMs(0)).unwrap();
         assert_eq!(disk.unseen(), 0);
     }
 
@@ -366,7 +375,7 @@ mod tests {
         let files = SegmentFiles::new(disk.clone(), at("logs"), NonZeroUsize::MIN);
         let recovered = || {
             let (known, options) = (KnownLogs::default(), Options::default());
-            recover(&disk, &files, at("wal"), at("checkpoint"), &known, &options, TimestampMs(0)).unwrap_err()
+            recover(&files, None, at("wal"), at("checkpoint"), &known, &options, TimestampMs(0)).unwrap_err()
         };
         assert!(matches!(recovered(), RecoveryError::Wal(_)), "a file of the write-ahead log is missing");
         let path = crate::checkpoint::path(&at("checkpoint"), 1);

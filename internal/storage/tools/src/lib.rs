@@ -19,7 +19,7 @@ pub mod repair;
 
 use std::num::NonZeroUsize;
 
-pub use backup::{BackupError, BackupSummary, backup, restore};
+pub use backup::{BackupError, BackupSummary, backup, restore, target};
 pub use idle_state::{IdleState, IdleStateError};
 use ottla_storage::Counter;
 

@@ -1,6 +1,6 @@
-//! The condition of stored settings.
+//! The conditions of stored settings.
 
-use ottla_storage::conditions::{Cause, Severity};
+use ottla_storage::conditions::{Cause, Command, Severity};
 
 pub(crate) static IGNORED_SETTINGS: Cause = Cause {
     code: "ignored-settings",
@@ -9,5 +9,15 @@ pub(crate) static IGNORED_SETTINGS: Cause = Cause {
     why: "This version does not accept it, so the configured value or the default applies.",
     fix: "Set it again with a valid value, or return to the version that has stored it.",
     command: None,
+    ends_after: None,
+};
+
+pub(super) static RETENTION_PAUSED: Cause = Cause {
+    code: "retention-paused",
+    severity: Severity::Warning,
+    what: "Retention is paused.",
+    why: "No record expires, so the data keeps growing. A restore with --at pauses retention.",
+    fix: "Raise the retention of the topics whose old records you need. Then resume it:",
+    command: Command::client("ottla config unset --all-brokers log.retention.paused"),
     ends_after: None,
 };

@@ -152,7 +152,12 @@ pub(crate) fn configure_storage(storage: &dyn Storage, time: &TimeJudge, setting
     if let Some(confirmed_at) = settings.clock_confirmed_at {
         time.note_operator(confirmed_at);
     }
+    if let Some(conditions) = storage.conditions() {
+        let case = settings.is_retention_paused.then(|| Case::of_broker(&"log.retention.paused is true"));
+        conditions.set(&causes::RETENTION_PAUSED, Vec::from_iter(case));
+    }
     storage.set_producer_expiration(settings.producer_id_expiration);
+    storage.set_backup_history(settings.bucket.history);
     storage.set_cleaner_pace(settings.cleaner_pace);
     if let Some(cluster) = storage.cluster() {
         cluster.set_deletion_delay(settings.cluster.deletion_delay);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_engine::settings::{Brokers, SettingChange, SettingChanges};
 use ottla_protocol::messages::{init_producer_id::InitProducerIdRequest, list_groups::ListGroupsRequest};
 use ottla_storage::{SettingsOwner, StateStoreError};
 use ottla_testing_internal::{TestBroker, eventually};
@@ -41,6 +42,18 @@ fn a_request_beyond_a_limit_names_the_setting() {
     };
     broker.client().call(1, &request);
     broker.expect_passing_case(&clock, "refused-requests", "transaction.max.timeout.ms");
+}
+
+#[test]
+fn paused_retention_is_a_condition_until_it_resumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    for (change, cases) in [(SettingChange::Set("true".into()), 1), (SettingChange::Reset, 0)] {
+        let changes = SettingChanges::Some(vec![("log.retention.paused".into(), change)]);
+        runtime.block_on(broker.broker().controller().alter_broker(Brokers::All, changes, false)).unwrap();
+        assert_eq!(broker.cases("retention-paused").len(), cases);
+    }
 }
 
 #[test]

@@ -32,6 +32,7 @@ use super::{
 };
 use crate::{
     bad_blocks::read_around_bad_blocks,
+    remote_access::RemoteError,
     segment::{
         Segment,
         files::Part,
@@ -123,6 +124,9 @@ impl Readers {
         if self.written_at(segment)? < limit {
             return Ok(true);
         }
+        if segment.is_remote() {
+            return Ok(!segment.has_untimed());
+        }
         let (search, mut has_young) = (Search::new(self, log, segment)?, false);
         let walked = search.each_batch(None, Offset::ZERO, &mut |at, header| {
             let is_young = match header.lacks_max_timestamp() {
@@ -179,7 +183,8 @@ impl Readers {
             (from, segments, flushed_end) = segments_from(log, from);
             for segment in &segments {
                 let reaches_time = self.newest_timestamp(log, segment)? >= time;
-                if reaches_time || self.written_at(segment)? >= time {
+                let may_hide_time = !segment.is_remote() || segment.has_untimed();
+                if reaches_time || (may_hide_time && self.written_at(segment)? >= time) {
                     match self.find_in_segment(log, segment, from, time) {
                         Ok(None) => {}
                         // Damage among earlier timestamps does not concern this search.
@@ -211,6 +216,10 @@ impl Readers {
             return Ok(());
         }
         let segment = segment.ok_or_else(|| invalid("the first segment is missing"))?;
+        // The upload has verified all its batches.
+        if segment.is_remote() && !segment.has_untimed() {
+            return Ok(());
+        }
         let (search, last) = (Search::new(self, log, &segment)?, end.plus(-1));
         if search.time_entry(search.time_entries().saturating_sub(1)).is_ok_and(|entry| entry.1 == last) {
             return Ok(());
@@ -336,14 +345,21 @@ impl<'a> Search<'a> {
     }
 
     /// The greatest timestamp of a closed segment, which is in the last entry of its time index. That index may be cut, so the
-    /// headers after the entry must confirm it.
+    /// headers after the entry must confirm it. If a restore has closed the segment, the batches after the last indexed one can be newer.
     fn indexed_newest(&self) -> io::Result<TimestampMs> {
-        let (newest, mut next) = self.last_time_entry_of(self.time_entries())?;
+        let (mut newest, mut next) = self.last_time_entry_of(self.time_entries())?;
         let at = self.entry_before(next)?.unwrap_or(0);
         let mut headers = Headers::new(&self.file, at, self.len).with_gaps(self.segment.has_gaps());
-        while let Some((_, header)) = headers.next()? {
+        while let Some((at, header)) = headers.next()? {
             if header.max_timestamp > newest {
-                return Err(invalid("the time index does not reach the end"));
+                if self.entry_before(self.segment.base().plus(i32::MAX.into()))? >= Some(at) {
+                    return Err(invalid("the time index does not reach the end"));
+                }
+                self.each_batch(Some(at), Offset::ZERO, &mut |_, header| {
+                    newest = newest.max(header.max_timestamp);
+                    Ok(false)
+                })?;
+                return Ok(newest);
             }
             next = header.next_offset();
         }
@@ -544,7 +560,9 @@ fn parse(bytes: Bytes) -> io::Result<RecordBatch> {
 fn as_io(error: SegmentError) -> io::Error {
     match error {
         SegmentError::Io(error) => error,
-        SegmentError::WouldWait | SegmentError::Damaged { .. } => invalid("a batch is damaged"),
+        // A search may wait for the disk, but not for the bucket on every thread.
+        SegmentError::WouldWait => RemoteError::NotLocal.into(),
+        SegmentError::Damaged { .. } => invalid("a batch is damaged"),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{io, path::PathBuf, sync::Arc};
 
 use ottla_lean::LeanSort;
-use ottla_records::{LogId, Offset, TimestampMs, TimestampType};
+use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType};
 use ottla_storage::{LogSettings, Producers};
 
 use super::error::RecoveryError;
@@ -11,6 +11,7 @@ use crate::{
     checkpoint::LogCheckpoint,
     log::{
         epochs::Epochs,
+        transactions::LogTransactions,
         view::{LogView, TailEntry},
     },
     segment::{
@@ -87,15 +88,8 @@ impl RecoveringLog {
         now: TimestampMs,
     ) -> Result<(), String> {
         let Some(header) = event.header else { return Err("an append without a batch".into()) };
-        if self.view.transactions.apply(&header, event.outcome) {
-            producers.follow_transaction(event.entry.log(), &header);
-        }
-        // In a checkpoint, the segments may be ahead of the producers or behind them.
-        if append.base_offset >= self.state_end && header.has_producer_id() {
-            let append_time =
-                (header.timestamp_type() == TimestampType::AppendTime).then_some(header.max_timestamp);
-            producers.replay(event.entry.log(), &header, append.base_offset, append_time, now);
-        }
+        let known = (&mut self.view.transactions, self.state_end);
+        follow_producer(event.entry.log(), known, producers, &header, event.outcome, now);
         let next = Offset(append.base_offset.0 + i64::from(append.count));
         if next <= self.view.tail_start() {
             return Ok(());
@@ -236,6 +230,26 @@ impl RecoveringLog {
             )?;
         }
         Ok(RecoveredLog { view: self.view, next: self.next })
+    }
+}
+
+/// Brings the transactions and the producers of a log up to a batch, unless the checkpoint accounts for it already.
+pub(super) fn follow_producer(
+    id: LogId,
+    (transactions, state_end): (&mut LogTransactions, Offset),
+    producers: &mut Producers,
+    header: &BatchHeader,
+    outcome: Option<Outcome>,
+    now: TimestampMs,
+) {
+    if transactions.apply(header, outcome) {
+        producers.follow_transaction(id, header);
+    }
+    // In a checkpoint, the segments may be ahead of the producers or behind them.
+    if header.base_offset >= state_end && header.has_producer_id() {
+        let append_time =
+            (header.timestamp_type() == TimestampType::AppendTime).then_some(header.max_timestamp);
+        producers.replay(id, header, header.base_offset, append_time, now);
     }
 }
 

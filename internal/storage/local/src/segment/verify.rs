@@ -66,7 +66,8 @@ pub struct SegmentToVerify {
     pub base: Offset,
     /// The offset after the last record, if known.
     pub end: Option<Offset>,
-    /// Whether it is known to be closed. Its time index must then end with its greatest timestamp.
+    /// Whether it is known to be closed. Its time index must then reach as far as its offset index. The entry for the last
+    /// batches may be missing, because a restore closes segments that it has not downloaded.
     pub is_closed: bool,
     /// Whether it is known that compaction has written it.
     pub is_cleaned: bool,
@@ -104,6 +105,7 @@ impl SegmentToVerify {
         let mut walk = Walk::new(log.as_ref(), len, Some(base)).with_gaps(self.is_cleaned).with_list(list);
         let mut uncleaned_end = end.filter(|_| !self.is_cleaned);
         let (mut batches, mut seal, mut newest, mut is_whole) = (0, Seal::EMPTY, TimestampMs::NONE, true);
+        let mut indexed_newest = TimestampMs::NONE;
         // The offsets after the last intact batch, and after the one before it.
         let (mut next, mut earlier) = (base, base);
         // The latest fault. It waits for the next intact batch, which tells the lost offsets.
@@ -141,6 +143,9 @@ impl SegmentToVerify {
                         seal.add(base, at, &header);
                         (earlier, next, newest) =
                             (next, header.next_offset(), newest.max(header.max_timestamp));
+                        if at > 0 && offsets.last == at {
+                            indexed_newest = newest;
+                        }
                         continue;
                     };
                     (at, what)
@@ -160,7 +165,7 @@ impl SegmentToVerify {
             offsets.fault = None;
             report(self.wrong_state("it belongs to another version of its segment"));
         }
-        if self.is_closed && stamps.newest < newest {
+        if self.is_closed && stamps.newest < indexed_newest {
             stamps.fault = Some("it lacks the greatest timestamp");
         }
         offsets.finish(self.interval)?.into_iter().chain(stamps.finish(u64::MAX)?).for_each(report);

@@ -74,6 +74,16 @@ impl AdoptingDb {
         self.transact(&|db| registry::complete_copy(db, &original.db, restored_at))
     }
 
+    /// Skips the schema ids that the original of a restored database may have given out.
+    pub fn skip_schema_ids(&self, now: TimestampMs) -> Result<(), StateError> {
+        self.transact(&|db| registry::skip_ids(db, Some(now)))
+    }
+
+    /// Sets `log.retention.paused`, as an operator would.
+    pub fn pause_retention(&self) -> Result<(), StateError> {
+        self.transact(&settings::pause_retention)
+    }
+
     /// All topics, and the id of the next new log.
     pub fn topics(&self) -> Result<(Vec<TopicRow>, LogId), StateError> {
         self.transact(&|db| Ok((topics::load(db)?, LogId(topics::next_log_id(db)?.cast_unsigned()))))
@@ -155,7 +165,10 @@ impl AdoptingDb {
         })
     }
 
-    fn transact<T>(&self, work: &dyn Fn(&Connection) -> Result<T, RequestError>) -> Result<T, StateError> {
+    pub(super) fn transact<T>(
+        &self,
+        work: &dyn Fn(&Connection) -> Result<T, RequestError>,
+    ) -> Result<T, StateError> {
         let mut result = None;
         let done = self.db.transact(&mut |db| work(db).map(|it| result = Some(it)));
         done.map_err(|failure| StateError::of_request(&self.path, failure))?;

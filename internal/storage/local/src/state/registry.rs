@@ -42,6 +42,12 @@ pub(super) fn complete_copy(
             after = revision;
         }
     }
+    skip_ids(copy, restored_at)
+}
+
+/// Skips the schema ids that the original of a copy may give out.
+pub(super) fn skip_ids(copy: &Connection, restored_at: Option<TimestampMs>) -> Result<(), RequestError> {
+    schema::add_registry(copy)?;
     let highest = "SELECT coalesce(max(number), 0) FROM registry WHERE kind = 'schema' AND subject = ''";
     let skip = SchemaChange::skipping_ids(copy.query_row(highest, [], |row| row.get(0))?, restored_at);
     // The copy keeps its version, because a broker without a registry may ignore this row.

@@ -67,6 +67,14 @@ pub(super) fn keep_records_if_unknown(db: &Connection) -> Result<bool, RequestEr
     Ok(is_unknown)
 }
 
+/// Sets `log.retention.paused` for all brokers, in place of any other value.
+pub(super) fn pause_retention(db: &Connection) -> Result<(), RequestError> {
+    let row = [BROKER, "log.retention.paused"];
+    db.execute("DELETE FROM settings WHERE owner_kind = ?1 AND name = ?2", row)?;
+    db.execute("INSERT INTO settings (owner_kind, owner, name, value) VALUES (?1, '', ?2, 'true')", row)?;
+    Ok(())
+}
+
 /// The columns for an owner. An empty id stands for all brokers, as in Kafka.
 fn columns(owner: &SettingsOwner) -> (&'static str, String) {
     match owner {

@@ -57,26 +57,3 @@ pub(super) fn remove_all_files(dir: &Path) -> Result<(), BackupError> {
     }
     Ok(())
 }
-
-/// Makes a file or directory durable.
-pub(super) fn sync(path: &Path) -> Result<(), BackupError> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(failed(path))
-}
-
-/// Makes a directory durable with everything in it. Returns the length of all files in bytes.
-pub(super) fn sync_all(dir: &Path) -> Result<u64, BackupError> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(dir).map_err(failed(dir))? {
-        let entry = entry.map_err(failed(dir))?;
-        let path = entry.path();
-        let about = entry.metadata().map_err(failed(&path))?;
-        if about.is_dir() && entry.file_name() != "lost+found" {
-            bytes += sync_all(&path)?;
-        } else if about.is_file() {
-            bytes += about.len();
-            sync(&path)?;
-        }
-    }
-    sync(dir)?;
-    Ok(bytes)
-}

@@ -13,8 +13,7 @@
 //!    copied only now, because a broker under full load may add them faster than they can be copied.
 //! 4. The copy's transactions are ended (`transactions`).
 //! 5. A backup is checked (`damage`). It has its own watermarks, so that later damage to it shows too.
-//! 6. After everything is durable, the state database gets its name. A broker refuses a directory without it,
-//!    so an interrupted backup never passes for a whole one.
+//! 6. After everything is durable, the state database gets its name (`target`).
 
 mod damage;
 mod error;
@@ -22,13 +21,13 @@ mod files;
 mod pinned;
 mod sealed;
 mod segments;
+pub mod target;
 mod transactions;
 mod wal;
 mod wal_files;
 
 use std::{
     collections::{HashMap, HashSet},
-    ffi::OsStr,
     fmt,
     fs::{self, File},
     io::{self, ErrorKind, Read},
@@ -43,11 +42,10 @@ use ottla_storage::{Clock, Disk, STORED_TIME_BYTES, SystemClock, TopicState};
 use ottla_storage_local::{
     KnownLogs, RealDisk, STATE_FILE, StateDb,
     formats::{
-        access::{ACCESS_FILE, read_access, write_access},
-        backup_marks::{UNFINISHED_STATE, cut_file, is_incomplete},
+        access::{read_access, write_access},
+        backup_marks::{UNFINISHED_STATE, cut_file},
         checkpoint::{self, Checkpoint, Checkpoints},
         clock::CLOCK_FILE,
-        directory::is_unused,
         recovery::known_logs,
         state::{AdoptingDb, ReadOnlyStateDb},
         topic_list::{check_database, write_topic_list},
@@ -64,7 +62,8 @@ use self::{
 };
 use crate::inspect::{
     InspectError, ReadOnlyDisk,
-    data_dir::{self, DIRS, check_no_repair},
+    data_dir::{self, check_no_repair},
+    remote::RemoteList,
 };
 
 /// How often the second step may begin again.
@@ -124,7 +123,9 @@ fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, B
     if let Some(path) = cut_file(data) {
         return Err(BackupError::Cut { path });
     }
-    create_target(target)?;
+    require_local(data)?;
+    target::check_empty(target, &[])?;
+    target::begin(&RealDisk::new(false), target)?;
     let mut backup = Backup {
         disk: Arc::new(ReadOnlyDisk::new()),
         data,
@@ -136,7 +137,14 @@ fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, B
         is_in_use: matches!(data_dir::lock(data), Err(InspectError::InUse { .. })),
         is_restore,
     };
-    backup.run().map_err(|error| backup.in_original(error))
+    // A segment that the broker has evicted meanwhile looks like a lost one.
+    backup.run().map_err(|error| require_local(data).err().unwrap_or_else(|| backup.in_original(error)))
+}
+
+/// Fails if files of the data directory are only in its bucket. The copying reports a database that cannot be read.
+fn require_local(data: &Path) -> Result<(), BackupError> {
+    let remote = ReadOnlyStateDb::open(&data.join(STATE_FILE)).and_then(|db| RemoteList::read(&db, data));
+    Ok(remote.unwrap_or_default().require_none()?)
 }
 
 #[expect(clippy::disallowed_methods, reason = "nothing tells when the broker has less to write")]
@@ -224,6 +232,8 @@ impl Backup<'_> {
         let has_segments = self.copy_segments(&wal.checkpoint, &known, pinned)?;
         self.copy_sealed(&wal.checkpoint.sealed, usize::MAX)?;
         let is_whole = self.has_sealed(&wal.checkpoint.sealed)? && has_segments;
+        RemoteList::read(&ReadOnlyStateDb::open(&state)?, self.target)?.require_none()?;
+        require_local(self.data)?;
         is_whole.then(|| self.finish(&state, &known)).transpose()
     }
 
@@ -272,7 +282,7 @@ impl Backup<'_> {
 
     /// Makes the copy durable, and gives its state database the final name.
     fn finish(&self, state: &Path, known: &KnownLogs) -> Result<BackupSummary, BackupError> {
-        self.fence_producers(state, known)?;
+        target::fence_producers(state, &|| self.open_transactions(known))?;
         let keeps_all_records =
             self.is_restore && AdoptingDb::of_copy(state.into())?.keep_records_if_unknown()?;
         let topics = StateDb::read_topics(state)?.iter().filter(|row| row.state == TopicState::Live).count();
@@ -285,10 +295,7 @@ impl Backup<'_> {
         if !self.is_restore {
             self.check_copy(&[self.target.into()])?;
         }
-        let bytes = files::sync_all(self.target)?;
-        let name = self.target.join(STATE_FILE);
-        fs::rename(state, &name).map_err(failed(&name))?;
-        files::sync(self.target)?;
+        let bytes = target::complete(&RealDisk::new(false), self.target)?;
         Ok(BackupSummary { topics, bytes, keeps_all_records })
     }
 }
@@ -304,39 +311,6 @@ fn lies_in(path: &Path, dir: &Path) -> io::Result<bool> {
     let (path, dir) = (path::absolute(path)?, fs::canonicalize(dir)?);
     let existing = path.ancestors().find_map(|ancestor| fs::canonicalize(ancestor).ok());
     Ok(existing.is_some_and(|existing| existing.starts_with(dir)))
-}
-
-/// Creates the directories of the copy.
-fn create_target(target: &Path) -> Result<(), BackupError> {
-    match fs::read_dir(target) {
-        Ok(mut entries) => {
-            // The parts may be mounts of their own.
-            let is_spare = |name: &OsStr| {
-                name == "lost+found"
-                    || name == ACCESS_FILE
-                    || (DIRS.iter().any(|part| name == *part) && is_unused(&target.join(name)))
-            };
-            if entries.any(|entry| entry.is_ok_and(|entry| !is_spare(&entry.file_name()))) {
-                let dir = target.to_path_buf();
-                return Err(match data_dir::lock(target) {
-                    Err(InspectError::InUse { .. }) => BackupError::TargetInUse { dir },
-                    _ if is_incomplete(target) => BackupError::TargetIncomplete { dir },
-                    _ => BackupError::NotEmpty { dir },
-                });
-            }
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            fs::create_dir_all(target).map_err(failed(target))?;
-        }
-        Err(error) => return Err(failed(target)(error)),
-    }
-    for part in DIRS {
-        let dir = target.join(part);
-        fs::create_dir_all(&dir).map_err(failed(&dir))?;
-    }
-    let unfinished = target.join(UNFINISHED_STATE);
-    File::create(&unfinished).map_err(failed(&unfinished))?;
-    Ok(())
 }
 
 fn remove_if_exists(path: &Path) -> Result<(), BackupError> {

@@ -21,31 +21,38 @@ use super::{Backup, BackupError};
 use crate::repair::aborted_row;
 
 impl Backup<'_> {
-    /// Changes the copy's state database. Its first start writes the markers.
-    pub(super) fn fence_producers(&self, state: &Path, known: &KnownLogs) -> Result<(), BackupError> {
-        let mut rows = Vec::new();
-        ReadOnlyStateDb::open(state)?.transactions::<StateError>(|part| {
-            if let TransactionPart::Id(row) = part {
-                rows.push(row.clone());
-            }
-            Ok(())
-        })?;
-        if rows.is_empty() {
-            return Ok(());
-        }
+    /// The producers that have an open transaction in a log of the copy.
+    pub(super) fn open_transactions(&self, known: &KnownLogs) -> Result<Vec<ProducerInstance>, BackupError> {
         let checkpoints = Checkpoints::load(self.disk.clone(), self.target.join("checkpoint"))?;
         let wal = self.target.join("wal");
         let logs =
             replay(&self.disk, &checkpoints, &wal, known, &Options::default(), TimestampMs::NONE)?.logs;
-        let open = logs.values().flat_map(|log| log.view.transactions.open.iter());
-        let open = HashSet::<(_, _)>::from_iter(open.map(|it| (it.producer.id, it.producer.epoch)));
-        let is_in_logs = |producer: ProducerInstance| open.contains(&(producer.id, producer.epoch));
-        for row in &mut rows {
-            *row = aborted_row(row, &is_in_logs, row.updated_at).unwrap_or_else(|| without_transaction(row));
-            row.is_previous_fenced = true;
-        }
-        Ok(AdoptingDb::of_copy(state.into())?.replace_producers(&rows)?)
+        Ok(logs.values().flat_map(|log| log.view.transactions.open.iter().map(|it| it.producer)).collect())
     }
+}
+
+/// Changes the state database of a copy. Its first start writes the markers.
+pub fn fence_producers(
+    state: &Path,
+    open_transactions: &dyn Fn() -> Result<Vec<ProducerInstance>, BackupError>,
+) -> Result<(), BackupError> {
+    let mut rows = Vec::new();
+    ReadOnlyStateDb::open(state)?.transactions::<StateError>(|part| {
+        if let TransactionPart::Id(row) = part {
+            rows.push(row.clone());
+        }
+        Ok(())
+    })?;
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let open = HashSet::<(_, _)>::from_iter(open_transactions()?.iter().map(|it| (it.id, it.epoch)));
+    let is_in_logs = |producer: ProducerInstance| open.contains(&(producer.id, producer.epoch));
+    for row in &mut rows {
+        *row = aborted_row(row, &is_in_logs, row.updated_at).unwrap_or_else(|| without_transaction(row));
+        row.is_previous_fenced = true;
+    }
+    Ok(AdoptingDb::of_copy(state.into())?.replace_producers(&rows)?)
 }
 
 /// The row of an id that has no undecided transaction. A decision keeps its producer, because markers may be missing.

@@ -48,6 +48,8 @@ async fn new_defaults_of_the_broker_reach_topics_at_once_and_after_a_restart() {
     assert_eq!(sources, [Source::DynamicBrokerConfig, Source::DynamicDefaultBrokerConfig]);
     next.controller().alter_broker(Brokers::This, reset("log.retention.ms"), false).await.unwrap();
     assert_eq!(retention(&next, "a"), seconds(5));
+    next.controller().alter_broker(Brokers::All, set("log.retention.paused", "true"), false).await.unwrap();
+    assert_eq!((retention(&next, "a"), retention(&next, "b")), (None, None));
     next.controller().alter_broker(Brokers::All, SettingChanges::All(vec![]), false).await.unwrap();
     assert_eq!(retention(&next, "a"), seconds(7 * 24 * 3600));
 }

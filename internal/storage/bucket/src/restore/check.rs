@@ -1,0 +1,164 @@
+//! Verifies the copy in a bucket, while a broker may be using it. Nothing here writes to the bucket.
+
+use std::{collections::HashSet, fmt, fs, path::Path};
+
+use ottla_lean::SortedMap;
+use ottla_records::TimestampMs;
+use ottla_storage_local::{
+    catalog::Catalog,
+    formats::{backup_marks::UNFINISHED_STATE, state::AdoptingDb},
+};
+
+use super::{
+    download::{each_piece, object_of},
+    error::RestoreError,
+    moment::read_chain,
+    progress::{Progress, Unit},
+};
+use crate::{
+    bucket::{Bucket, BucketError, DataId},
+    claims::check_kind,
+    cuts::{Base, Chain, ChainError, Item, bases, show_time},
+};
+
+/// The result of [`check`].
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Checked {
+    pub problems: u64,
+    /// The cuts that could be read.
+    pub moments: u64,
+    /// The times of the first and the last of them.
+    pub times: Option<(TimestampMs, TimestampMs)>,
+    /// The length of the data objects.
+    pub bytes: u64,
+}
+
+/// Reads every object that a restore of any moment needs, and calls `report` for each problem. It keeps a temporary file in the existing
+/// directory `scratch`. An outage is an error, and no problem of the copy.
+pub fn check(
+    bucket: &Bucket,
+    scratch: &Path,
+    progress: &Progress,
+    report: &mut dyn FnMut(&str),
+) -> Result<Checked, RestoreError> {
+    check_kind(bucket)?;
+    let (bases, state_file) = (bases(bucket)?, scratch.join(UNFINISHED_STATE));
+    if bases.is_empty() {
+        return Err(ChainError::NoBase.into());
+    }
+    let (checked, objects, reported) = Default::default();
+    let mut check = BucketCheck { bucket, state_file: &state_file, report, checked, objects, reported };
+    let step = progress.step("checking the history", bases.len() as u64, Unit::Parts);
+    let read = bases.iter().try_for_each(|base| check.base(base).map(|()| step.add(1)));
+    let _ = fs::remove_file(&state_file);
+    drop(step);
+    read?;
+    check.data(progress)?;
+    Ok(check.checked)
+}
+
+struct BucketCheck<'a> {
+    bucket: &'a Bucket,
+    state_file: &'a Path,
+    report: &'a mut dyn FnMut(&str),
+    checked: Checked,
+    /// The data objects, each with the newest base that needs it.
+    objects: SortedMap<DataId, &'a Base>,
+    /// Many bases can have the same problem.
+    reported: HashSet<String>,
+}
+
+impl<'a> BucketCheck<'a> {
+    fn base(&mut self, base: &'a Base) -> Result<(), RestoreError> {
+        let chain = Chain::of(self.bucket, base.clone()).map_err(RestoreError::from);
+        if let Err(error) = chain.and_then(|chain| self.chain(base, &chain)) {
+            self.judge(base, error)?;
+            // The moments before a damaged cut still need the files of their base.
+            let alone = Chain { base: base.clone(), cuts: Vec::new() };
+            self.chain(base, &alone).or_else(|error| self.judge(base, error))?;
+        }
+        Ok(())
+    }
+
+    fn chain(&mut self, base: &'a Base, chain: &Chain) -> Result<(), RestoreError> {
+        read_chain(self.bucket, chain, self.state_file, &mut |item| {
+            if let Item::Hole { log, offsets } = item {
+                let (first, last) = (offsets.start, offsets.end.0 - 1);
+                self.problem(format!(
+                    "offsets {first} to {last} of log {log} were damaged before they were copied"
+                ));
+            }
+            Ok(())
+        })?;
+        let catalog = Catalog::of_idle(AdoptingDb::of_copy(self.state_file.into())?);
+        catalog.rewind(base.catalog).map_err(RestoreError::Catalog)?;
+        for file in catalog.files() {
+            let file = file.map_err(RestoreError::Catalog)?;
+            if file.is_damaged {
+                self.problem(format!("{} was damaged before it was copied", file.name));
+            }
+            each_piece(&catalog, &file, &mut |piece| {
+                self.objects.insert(object_of(&piece), base);
+                Ok(())
+            })?;
+        }
+        self.checked.moments += chain.cuts.len() as u64 + 1;
+        self.checked.times = Some((self.checked.times.map_or(base.cut.time, |it| it.0), chain.last().time));
+        Ok(())
+    }
+
+    fn data(&mut self, progress: &Progress) -> Result<(), RestoreError> {
+        let objects = std::mem::take(&mut self.objects);
+        let step = progress.step("checking the records", objects.len() as u64, Unit::Objects);
+        let mut chunks = self.bucket.read_all(objects.keys().map(|id| id.key()));
+        for base in objects.values() {
+            let mut read = || {
+                while let Some(chunk) = chunks.next().transpose()? {
+                    self.checked.bytes += chunk.bytes.len() as u64;
+                    if chunk.is_last {
+                        break;
+                    }
+                }
+                Ok::<(), BucketError>(())
+            };
+            read().or_else(|error| self.judge(base, error.into()))?;
+            step.add(1);
+        }
+        Ok(())
+    }
+
+    /// Reports damage, unless the broker has let the base expire meanwhile. Returns any other error.
+    fn judge(&mut self, base: &Base, error: RestoreError) -> Result<(), RestoreError> {
+        if !error.is_damage() && !matches!(error, RestoreError::Expired) {
+            return Err(error);
+        }
+        if !matches!(base.exists(self.bucket), Ok(false)) {
+            self.problem(error.to_string());
+        }
+        Ok(())
+    }
+
+    fn problem(&mut self, text: String) {
+        if !self.reported.contains(&text) {
+            self.checked.problems += 1;
+            (self.report)(&text);
+            self.reported.insert(text);
+        }
+    }
+}
+
+impl fmt::Display for Checked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { problems, moments, times, bytes } = *self;
+        write!(f, "checked {moments} {}", if moments == 1 { "moment" } else { "moments" })?;
+        if let Some((first, last)) = times {
+            write!(f, " from {} to {}", show_time(first), show_time(last))?;
+        }
+        write!(f, " and {bytes} bytes of files: ")?;
+        match problems {
+            0 => write!(f, "no problems"),
+            1 => write!(f, "1 problem"),
+            _ => write!(f, "{problems} problems"),
+        }
+    }
+}

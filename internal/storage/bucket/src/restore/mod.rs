@@ -1,0 +1,280 @@
+//! Makes a data directory from the copy in a bucket.
+//!
+//! | module | job |
+//! |---|---|
+//! | `directory` | locks the directory, and removes what a failed restore has left |
+//! | `moment` | applies a base and its cuts |
+//! | `download` | fetches the files of the catalog |
+//! | `check` | reads everything that any restore would need |
+//!
+//! Only the claim of a takeover writes to the bucket. It follows the download, so that a restore that cannot work stops no broker.
+
+mod check;
+mod directory;
+mod download;
+mod error;
+mod moment;
+mod progress;
+
+use std::{collections::HashMap, fmt, io::IoSlice, path::Path, sync::Arc};
+
+use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_storage::{Access, AccessMark, FileKind, TopicState};
+use ottla_storage_local::{
+    Environment, Options, StateDb,
+    catalog::{Catalog, CatalogFile, FileName},
+    formats::{
+        access::write_access, clock::CLOCK_FILE, restored::RestoredLogs, segment::Part, state::AdoptingDb,
+        topic_list::write_topic_list,
+    },
+};
+use ottla_storage_tools::target::fence_producers;
+
+pub use self::{
+    check::{Checked, check},
+    error::RestoreError,
+    progress::Progress,
+};
+use self::{
+    directory::NewDirectory, download::Download, error::failed, moment::RestoredMoment, progress::Unit,
+};
+use crate::{
+    bucket::Bucket,
+    claims::{Claim, check_kind},
+    cuts::{Chain, CutId, Target, show_time},
+};
+
+/// The most losses that a result lists.
+const LOSSES_MAX: usize = 20;
+
+/// Decides whether this start may serve data with this mark, or says why not.
+pub type Approval = Arc<dyn Fn(Option<&AccessMark>) -> Result<(), String> + Send + Sync>;
+
+#[derive(Clone, Default)]
+pub struct RestoreOptions {
+    /// A time also pauses retention, which could otherwise delete the wanted records again.
+    pub target: Target,
+    pub progress: Progress,
+    /// A takeover asks it before it claims the bucket.
+    pub approve: Option<Approval>,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Restored {
+    pub cut: CutId,
+    pub time: TimestampMs,
+    pub topics: usize,
+    /// The length of the local files.
+    pub bytes: u64,
+    pub is_retention_paused: bool,
+    /// The first known losses, as sentences. All other records are usable.
+    pub lost: Vec<String>,
+}
+
+/// Restores into an empty directory, which then owns the bucket. The files of the base stay remote.
+pub fn take_over(
+    environment: &Environment,
+    dir: &Path,
+    options: &Options,
+    bucket: &Bucket,
+    restore: &RestoreOptions,
+) -> Result<Restored, RestoreError> {
+    let (run, mut moment) = Restore::begin((environment, options), dir, bucket, restore)?;
+    if let Some(approve) = &restore.approve {
+        approve(moment.access.as_ref()).map_err(RestoreError::Refused)?;
+    }
+    let claim = Claim::take_over(environment, dir, bucket)?.number();
+    // Until now, a running broker could confirm further cuts, and let the base expire.
+    let chain = Chain::find(bucket, restore.target)?;
+    if chain.last() != moment.chain.last() {
+        drop(moment);
+        run.directory.remove_logs().map_err(failed(dir))?;
+        moment = RestoredMoment::download(
+            (environment, options),
+            &run.directory,
+            bucket,
+            chain,
+            &restore.progress,
+        )?;
+    }
+    let restored = run.finish(moment, Some(claim))?;
+    tracing::info!("took over {} and restored {restored}", bucket.url());
+    for loss in &restored.lost {
+        // No condition: readers and the scrubber raise one for the same damage.
+        tracing::warn!("{loss}");
+    }
+    Ok(restored)
+}
+
+/// Restores into an empty or missing directory, which then has all files, and nothing to do with the bucket.
+pub fn copy_to(
+    environment: &Environment,
+    dir: &Path,
+    bucket: &Bucket,
+    restore: &RestoreOptions,
+) -> Result<Restored, RestoreError> {
+    let (run, moment) = Restore::begin((environment, &Options::default()), dir, bucket, restore)?;
+    run.finish(moment, None)
+}
+
+struct Restore<'a> {
+    environment: &'a Environment,
+    directory: NewDirectory<'a>,
+    bucket: &'a Bucket,
+    options: &'a RestoreOptions,
+}
+
+/// The records that a restore lacks.
+struct Losses {
+    /// The names of the partitions of all live topics.
+    partitions: HashMap<LogId, String>,
+    first: Vec<String>,
+}
+
+impl<'a> Restore<'a> {
+    fn begin(
+        store: (&'a Environment, &Options),
+        dir: &'a Path,
+        bucket: &'a Bucket,
+        options: &'a RestoreOptions,
+    ) -> Result<(Self, RestoredMoment), RestoreError> {
+        check_kind(bucket)?;
+        let chain = Chain::find(bucket, options.target)?;
+        let directory = NewDirectory::lock(&*store.0.disk, dir)?;
+        let moment = RestoredMoment::download(store, &directory, bucket, chain, &options.progress)?;
+        // This refuses the database of a newer version.
+        StateDb::read_topics(&directory.state_file())?;
+        Ok((Self { environment: store.0, directory, bucket, options }, moment))
+    }
+
+    /// A takeover has a `claim`.
+    fn finish(self, mut moment: RestoredMoment, claim: Option<u64>) -> Result<Restored, RestoreError> {
+        let mut topics = StateDb::read_topics(&self.directory.state_file())?;
+        topics.retain(|topic| topic.state == TopicState::Live);
+        let partitions = topics.iter().flat_map(|topic| {
+            topic.logs.iter().enumerate().map(|(index, log)| (*log, format!("{}-{index}", topic.name)))
+        });
+        let mut losses = Losses { partitions: partitions.collect(), first: Vec::new() };
+        moment.logs.retain(&|log| losses.partitions.contains_key(&log));
+        for (log, offsets) in &moment.holes {
+            if losses.partitions.contains_key(log) && offsets.end > moment.logs.log_start(*log) {
+                let (first, last) = (offsets.start, offsets.end.0 - 1);
+                losses.add(
+                    Some(*log),
+                    format!("offsets {first} to {last} were damaged before they were copied"),
+                );
+            }
+        }
+        self.place_files(&mut moment, claim, &mut losses)?;
+        if !losses.first.is_empty() && !moment.chain.base.exists(self.bucket)? {
+            return Err(RestoreError::Expired);
+        }
+        let is_retention_paused = matches!(self.options.target, Target::At(_));
+        self.write_state(&moment, is_retention_paused)?;
+        moment.logs.finish().map_err(failed(self.directory.path))?;
+        let (cut, time, bytes) =
+            (moment.chain.last().id, moment.chain.last().time, self.directory.complete()?);
+        Ok(Restored { cut, time, topics: topics.len(), bytes, is_retention_paused, lost: losses.first })
+    }
+
+    /// Downloads each file that the logs need, or leaves it remote.
+    fn place_files(
+        &self,
+        RestoredMoment { chain, logs, .. }: &mut RestoredMoment,
+        claim: Option<u64>,
+        losses: &mut Losses,
+    ) -> Result<(), RestoreError> {
+        let (dir, disk) = (self.directory.path, &*self.environment.disk);
+        let catalog = Catalog::of_idle(AdoptingDb::of_copy(self.directory.state_file())?);
+        let all = catalog.rewind(chain.base.catalog).and_then(|()| catalog.files().collect());
+        let (mut wanted, deleted) = split_off_deleted(all.map_err(RestoreError::Catalog)?, logs);
+        for file in wanted.iter().filter(|file| file.is_damaged) {
+            losses.add(file.name.log(), format!("{} was damaged before it was copied", file.name));
+        }
+        if let Some(claim) = claim {
+            logs.close_segments().map_err(failed(dir))?;
+            wanted.retain(
+                |it| matches!(it.name, FileName::Segment(log, base, part) if logs.will_grow(log, base, part)),
+            );
+            let local = Vec::from_iter(deleted.iter().chain(&wanted).map(|file| file.id));
+            catalog
+                .take_over(claim)
+                .and_then(|()| catalog.set_local(&local))
+                .map_err(RestoreError::Catalog)?;
+            // The other files are those of empty segments, and exist now.
+            wanted.retain(|it| matches!(it.name, FileName::Segment(_, _, Part::TxnIndex)));
+        }
+        let bytes = wanted.iter().map(|file| file.len).fold(0, u64::saturating_add);
+        if let Some((free, _)) = disk.space(&dir.join("logs")).ok().filter(|(free, _)| *free < bytes) {
+            return Err(RestoreError::NoSpace { dir: dir.into(), bytes, free });
+        }
+        Download {
+            bucket: self.bucket,
+            catalog: &catalog,
+            disk,
+            dir,
+            step: self.options.progress.step("downloading the records", bytes, Unit::Bytes),
+            report: &mut |file, error| {
+                losses.add(file.name.log(), format!("{} is incomplete: {error}", file.name))
+            },
+        }
+        .run(wanted)?;
+        if claim.is_none() { catalog.clear().map_err(RestoreError::Catalog) } else { Ok(()) }
+    }
+
+    /// Guards against what the original has done since the moment, and writes the small files.
+    fn write_state(&self, moment: &RestoredMoment, pauses_retention: bool) -> Result<(), RestoreError> {
+        let (dir, disk, state) = (self.directory.path, &*self.environment.disk, self.directory.state_file());
+        fence_producers(&state, &|| Ok(moment.logs.open_transactions()))?;
+        let db = AdoptingDb::of_copy(state.clone())?;
+        db.skip_schema_ids(self.environment.clock.wall().max(moment.chain.last().time))?;
+        if pauses_retention {
+            db.pause_retention()?;
+        }
+        drop(db);
+        write_topic_list(&state, dir)?;
+        if let Some(mark) = &moment.access {
+            write_access(disk, dir, mark, mark.when_copied()).map_err(failed(dir))?;
+        }
+        let clock = disk.open(&dir.join(CLOCK_FILE), Access::CreateNew, FileKind::Cached);
+        clock.and_then(|file| file.write_all_at(&[IoSlice::new(&moment.clock)], 0)).map_err(failed(dir))
+    }
+}
+
+/// Separates the files that the logs need from the segments whose records are all deleted. A base may have only parts of the latter.
+fn split_off_deleted(files: Vec<CatalogFile>, logs: &RestoredLogs) -> (Vec<CatalogFile>, Vec<CatalogFile>) {
+    // The files are sorted, so this keeps the segment that holds the log start.
+    let first = HashMap::<LogId, Offset>::from_iter(files.iter().filter_map(|file| match file.name {
+        FileName::Segment(log, base, _) if base <= logs.log_start(log) => Some((log, base)),
+        _ => None,
+    }));
+    files.into_iter().partition(|file| match file.name {
+        FileName::Segment(log, base, _) => logs.has_segments(log) && first.get(&log) <= Some(&base),
+        FileName::Sealed(_) | FileName::Directory(_) => true,
+    })
+}
+
+impl Losses {
+    fn add(&mut self, log: Option<LogId>, what: String) {
+        let text = match log.and_then(|log| self.partitions.get(&log)) {
+            Some(partition) => format!("{partition}: {what}"),
+            None => what,
+        };
+        if self.first.len() < LOSSES_MAX && !self.first.contains(&text) {
+            self.first.push(text);
+        }
+    }
+}
+
+impl fmt::Display for Restored {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let topics = if self.topics == 1 { "topic" } else { "topics" };
+        write!(f, "{} {topics} as of {}", self.topics, show_time(self.time))
+    }
+}
+
+impl fmt::Debug for RestoreOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RestoreOptions").field("target", &self.target).finish_non_exhaustive()
+    }
+}
