@@ -13,6 +13,7 @@ mod error;
 mod format;
 
 use std::{
+    fmt,
     io::{self, IoSlice},
     mem,
     ops::Range,
@@ -57,6 +58,20 @@ pub struct Checkpoints {
     /// The file that increments are appended to.
     file: Option<Open>,
     next_number: u64,
+}
+
+/// Asks the keeper for a checkpoint. It drops the request if the write fails.
+pub(crate) struct CheckpointRequest {
+    /// The WAL files before this sequence are in segments, or postponed.
+    pub(crate) sequence: u64,
+    /// Runs on the keeper's thread when the checkpoint is durable.
+    pub(crate) then: Box<dyn FnOnce(&Checkpoints) + Send>,
+}
+
+impl fmt::Debug for CheckpointRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CheckpointRequest").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -150,6 +165,11 @@ impl Checkpoints {
     /// The current content.
     pub fn current(&self) -> &Checkpoint {
         &self.current
+    }
+
+    /// The file of the last write and its length, unless that write has failed.
+    pub(crate) fn file(&self) -> Option<(Arc<dyn DiskFile>, u64)> {
+        self.file.as_ref().map(|open| (open.file.clone(), open.len))
     }
 
     /// Records that a new run of the broker has begun, in `epoch`. From here on, [`current`](Self::current)

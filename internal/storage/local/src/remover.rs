@@ -35,6 +35,9 @@ const LOGS_AT_ONCE: usize = 64;
 
 /// About how much space the files of a segment take.
 pub(crate) fn disk_bytes(segment: &Segment) -> u64 {
+    if segment.is_remote() {
+        return 0;
+    }
     [segment.len(), segment.index_len(), segment.time_index_len()]
         .iter()
         .map(|len| len.next_multiple_of(BLOCK as u64))
@@ -55,6 +58,8 @@ struct RemovalsState {
     segments: VecDeque<(Arc<Segment>, u64)>,
     /// Sealed files and directories that no checkpoint lists, with their lengths.
     sealed: VecDeque<(FileName, u64)>,
+    /// Whether they wait for a [`SealedPin`].
+    is_sealed_pinned: bool,
     /// Files that have lost their names, with their lengths.
     files: Vec<(Arc<dyn DiskFile>, u64)>,
     /// For each log, the length of the segment that a cleaner is writing. It will replace at least as many bytes, or be discarded.
@@ -69,7 +74,23 @@ struct RemovalsState {
     stop: bool,
 }
 
+/// Delays the removal of sealed files until it is dropped, or until the remover must hurry.
+pub(crate) struct SealedPin(Arc<Removals>);
+
+impl Drop for SealedPin {
+    fn drop(&mut self) {
+        self.0.state.lock().is_sealed_pinned = false;
+        self.0.wake.notify_one();
+    }
+}
+
 impl Removals {
+    pub(crate) fn pin_sealed(self: &Arc<Self>) -> SealedPin {
+        let mut state = self.state.lock();
+        state.is_sealed_pinned = !state.hurry;
+        SealedPin(self.clone())
+    }
+
     /// Queues a deleted log whose files must be removed. Nothing may be appended to it any more.
     pub(crate) fn remove_log(&self, log: Arc<LocalLog>) {
         self.state.lock().logs.push_back(log);
@@ -157,7 +178,8 @@ impl Removals {
 
     /// Makes the remover free all space at once.
     pub(crate) fn hurry(&self) {
-        self.state.lock().hurry = true;
+        let mut state = self.state.lock();
+        (state.hurry, state.is_sealed_pinned) = (true, false);
         self.wake.notify_one();
     }
 
@@ -237,7 +259,7 @@ impl Remover {
         state.unfreed_bytes = self.freeing.bytes();
         let is_idle = state.logs.is_empty()
             && state.segments.is_empty()
-            && state.sealed.is_empty()
+            && (state.sealed.is_empty() || state.is_sealed_pinned)
             && state.files.is_empty()
             && !state.hurry
             && !state.stop;
@@ -282,7 +304,10 @@ impl Remover {
             state.queued_bytes -= bytes;
             state.unfreed_bytes = self.freeing.bytes();
         }
-        let sealed = self.removals.state.lock().sealed.clone();
+        let sealed = {
+            let state = self.removals.state.lock();
+            if state.is_sealed_pinned { VecDeque::new() } else { state.sealed.clone() }
+        };
         for (name, len) in sealed {
             self.files.sealed.remove(name)?.into_iter().for_each(|file| self.add(file));
             let mut state = self.removals.state.lock();

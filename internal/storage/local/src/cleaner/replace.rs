@@ -61,7 +61,10 @@ impl Cleaner {
     /// Opens the files of the old segments, and keeps retention away from them. Fails if they must not be replaced any more.
     fn claim(&self, log: &LocalLog, old: &[Arc<Segment>]) -> io::Result<Vec<OpenParts>> {
         let open = |segment: &Arc<Segment>| {
-            let parts = Part::ALWAYS.into_iter().map(|part| Ok((part, self.files.of(segment, part)?)));
+            // A base in the bucket may still need the aborted transactions.
+            let has_aborted = log.with(|view| view.transactions.index_mut(segment.base()).is_some());
+            let parts = Part::ALWAYS.into_iter().chain(has_aborted.then_some(Part::TxnIndex));
+            let parts = parts.map(|part| Ok((part, self.files.of(segment, part)?)));
             parts
                 .filter(|it: &io::Result<_>| {
                     !it.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)

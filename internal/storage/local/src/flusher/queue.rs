@@ -10,7 +10,9 @@ use ottla_storage::Log;
 use parking_lot::{Condvar, Mutex};
 
 use super::read_failures::ReadFailures;
-use crate::{log::LocalLog, retention_queue::RetentionQueue};
+use crate::{
+    checkpoint::CheckpointRequest, log::LocalLog, retention_queue::RetentionQueue, uncopied::Uncopied,
+};
 
 /// The flusher's work queue, which the other threads fill.
 #[derive(Debug, Default)]
@@ -20,6 +22,8 @@ pub(crate) struct FlushQueue {
     pub(super) read_failures: ReadFailures,
     /// Learns how fast the logs grow, and limits the size of their segments.
     pub(crate) retention: Arc<RetentionQueue>,
+    /// Keeps deleted batches until the bucket has them.
+    pub(crate) uncopied: Uncopied,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +47,9 @@ pub(super) struct FlushQueueState {
     pub(super) dirty: Dirty,
     /// Whether compaction or the flusher waits for a checkpoint.
     pub(super) checkpoint_wanted: bool,
+    /// Whether eviction waits for a base in the bucket.
+    base_wanted: bool,
+    checkpoint_request: Option<CheckpointRequest>,
     pub(super) stop: bool,
 }
 
@@ -132,6 +139,30 @@ impl FlushQueue {
     /// Whether a checkpoint was requested since the last call.
     pub(crate) fn take_checkpoint_wanted(&self) -> bool {
         std::mem::take(&mut self.state.lock().checkpoint_wanted)
+    }
+
+    /// Replaces an earlier request.
+    pub(crate) fn request_checkpoint(&self, request: CheckpointRequest) {
+        self.state.lock().checkpoint_request = Some(request);
+    }
+
+    pub(crate) fn take_checkpoint_request(&self) -> Option<CheckpointRequest> {
+        self.state.lock().checkpoint_request.take()
+    }
+
+    /// Requests a base in the bucket.
+    pub(crate) fn want_base(&self) {
+        self.state.lock().base_wanted = true;
+    }
+
+    pub(crate) fn is_base_wanted(&self) -> bool {
+        self.state.lock().base_wanted
+    }
+
+    /// Ends the request for a base.
+    pub(crate) fn base_confirmed(&self) {
+        self.state.lock().base_wanted = false;
+        self.retention.check_disk();
     }
 
     /// Takes the marks for a checkpoint to make durable.

@@ -154,6 +154,10 @@ impl Keeper {
         self.replace_damaged_files(pressure.active);
         // Retention runs before the checkpoint: on a full disk, deleting old segments may make space for it.
         self.retention.run(now);
+        if let Some(request) = self.checkpoint_writer.flush_queue.take_checkpoint_request() {
+            self.checkpoint(request.sequence.max(self.first_needed()), now)?;
+            (request.then)(&self.checkpoint_writer.checkpoints);
+        }
         self.release_sealed_files(&pressure, now)?;
         if self.seals_all {
             self.seal_newest_records(&pressure);

@@ -15,6 +15,7 @@ use super::{LocalLog, LogFile, Readers, epochs::Epochs};
 use crate::{
     bad_blocks::read_around_bad_blocks,
     known_damage::DamagedFile,
+    remote_access::RemoteError,
     segment::{
         Segment,
         files::Part,
@@ -41,7 +42,11 @@ pub(super) enum SegmentError {
 
 impl From<io::Error> for SegmentError {
     fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::WouldBlock { Self::WouldWait } else { Self::Io(error) }
+        if error.kind() == io::ErrorKind::WouldBlock || RemoteError::is_not_local(&error) {
+            Self::WouldWait
+        } else {
+            Self::Io(error)
+        }
     }
 }
 
@@ -112,7 +117,7 @@ impl Readers {
         Ok((bytes, good))
     }
 
-    pub(super) fn batch_list(&self, segment: &Segment) -> io::Result<BatchList> {
+    pub(crate) fn batch_list(&self, segment: &Segment) -> io::Result<BatchList> {
         let index = if segment.seal().is_some() { self.index(segment, Part::Index)? } else { None };
         Ok(BatchList::new(segment.base(), segment.seal(), index))
     }

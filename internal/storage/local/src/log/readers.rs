@@ -15,13 +15,13 @@ use crate::{
 /// With 256 busy partitions, this many WAL files fill a response of 1 MiB.
 const RUN_FILES_MAX: usize = 32;
 
-/// A read for somebody who waits for the answer.
-pub(super) type Request = Box<dyn FnOnce(&Readers, &Arc<Untaken>) + Send>;
+/// A read for somebody who waits for the answer. It returns `false` if a thread that may wait for the bucket must repeat it.
+pub(super) type Request = Box<dyn FnMut(&Readers, &Arc<Untaken>) -> bool + Send>;
 
 /// The reader threads and what they read from.
 pub(crate) struct Readers {
     pub(crate) files: Arc<SegmentFiles>,
-    pub(super) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<dyn Clock>,
     pub(super) damage: Arc<KnownDamage>,
     pub(crate) workers: RecordWorkers,
     /// The most WAL files in one response, and the distance to the file that is loaded ahead. Consumers of many partitions need
@@ -30,11 +30,13 @@ pub(crate) struct Readers {
     pub(super) demand: Mutex<WalDemand>,
     pub(super) queue: Mutex<Queue>,
     pub(super) wake: Condvar,
+    pub(super) wake_remote: Condvar,
 }
 
 #[derive(Default)]
 pub(super) struct Queue {
     pub(super) requests: VecDeque<Request>,
+    pub(super) remote_requests: VecDeque<Request>,
     /// Segments with a range to read ahead, and the epochs of their logs.
     pub(super) ahead: VecDeque<(Arc<Segment>, Epochs)>,
     /// The sequences of sealed files to read ahead.
@@ -67,6 +69,7 @@ impl Readers {
             demand: Mutex::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
+            wake_remote: Condvar::new(),
         }
     }
 
@@ -79,6 +82,15 @@ impl Readers {
     pub(crate) fn stop(&self) {
         self.queue.lock().stopped = true;
         self.wake.notify_all();
+        self.wake_remote.notify_all();
+    }
+
+    /// Fails the queued reads, after a reader thread has panicked.
+    pub(super) fn abandon(&self) {
+        self.stop();
+        let unanswered =
+            std::mem::replace(&mut *self.queue.lock(), Queue { stopped: true, ..Queue::default() });
+        drop(unanswered);
     }
 
     /// Queues a segment for read-ahead. Reads have precedence.
@@ -90,7 +102,7 @@ impl Readers {
     /// Queues the indexes of a segment for a rebuild, unless the flusher is still writing to them.
     pub(super) fn want_rebuild(&self, log: &LocalLog, segment: &Arc<Segment>) {
         let active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
-        if !active && segment.claim_rebuild() {
+        if !active && !segment.is_remote() && segment.claim_rebuild() {
             self.queue.lock().rebuilds.push_back((segment.clone(), log.settings()));
             self.wake.notify_one();
         }

@@ -67,6 +67,9 @@ pub(crate) struct Segment {
     /// Whether a rebuild of the indexes was already requested.
     rebuilding: AtomicBool,
     is_indivisible: AtomicBool,
+    is_copied: AtomicBool,
+    is_remote: AtomicBool,
+    has_untimed: AtomicBool,
     /// Set if compaction has written the segment.
     cleaned: Option<Cleaned>,
     /// Held while the indexes are rebuilt, so that the segment keeps its file names.
@@ -97,6 +100,9 @@ impl Segment {
             index_is_wrong: false,
             rebuilding: AtomicBool::new(false),
             is_indivisible: AtomicBool::new(false),
+            is_copied: AtomicBool::new(false),
+            is_remote: AtomicBool::new(false),
+            has_untimed: AtomicBool::new(false),
             cleaned: None,
             names: Mutex::default(),
             retired: OnceLock::new(),
@@ -149,6 +155,33 @@ impl Segment {
         self.is_indivisible.store(true, Ordering::Relaxed);
     }
 
+    /// Whether it is closed, and a base that this run has confirmed has all of it.
+    pub(crate) fn is_copied(&self) -> bool {
+        self.is_copied.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_copied(&self) {
+        self.is_copied.store(true, Ordering::Release);
+    }
+
+    /// Whether any of its files is only in the bucket.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.is_remote.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_remote(&self, is_remote: bool) {
+        self.is_remote.store(is_remote, Ordering::Release);
+    }
+
+    /// Whether the greatest timestamp of a remote segment may ignore one of its batches.
+    pub(crate) fn has_untimed(&self) -> bool {
+        self.has_untimed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_untimed(&self, has_untimed: bool) {
+        self.has_untimed.store(has_untimed, Ordering::Release);
+    }
+
     /// Marks an index as missing or cut.
     pub(crate) fn with_wrong_index(self) -> Self {
         Self { index_is_wrong: true, ..self }
@@ -163,6 +196,11 @@ impl Segment {
     /// once, until the scrubber finds them wrong again.
     pub(crate) fn claim_rebuild(&self) -> bool {
         !self.rebuilding.load(Ordering::Relaxed) && !self.rebuilding.swap(true, Ordering::AcqRel)
+    }
+
+    /// Whether a rebuild of the indexes was requested, and may be done.
+    pub(crate) fn is_rebuilt(&self) -> bool {
+        self.rebuilding.load(Ordering::Acquire)
     }
 
     /// Allows one more rebuild of the indexes.

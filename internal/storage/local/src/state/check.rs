@@ -11,6 +11,7 @@ use ottla_storage::{OffsetTopic, TopicRow, TopicState};
 use rusqlite::Connection;
 
 use super::{
+    catalog_tables,
     error::{RequestError, StateError},
     offsets::topic_numbered,
     schema, topics,
@@ -44,7 +45,7 @@ pub(super) fn problems(db: &Connection, version: usize) -> Vec<StateProblem> {
         _ => checks
             .extend([transactions as Check, |db| leftovers(db, "SELECT group_number FROM pending_offsets")]),
     }
-    checks.extend([queues as Check, registry]);
+    checks.extend([queues as Check, registry, catalog]);
     let mut found = Vec::new();
     for check in checks {
         let problems = check(db).unwrap_or_else(|failure| vec![harmful(failure.to_string())]);
@@ -262,6 +263,10 @@ fn registry(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
         AND (NOT json_valid(head) OR kind = 'schema' AND NOT json_valid(coalesce(body, '')))";
     let count: i64 = db.query_row(select, [], |row| row.get(0))?;
     Ok(Vec::from_iter((count > 0).then(|| harmful(format!("the schema registry has {count} damaged rows")))))
+}
+
+fn catalog(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
+    Ok(catalog_tables::problems(db)?.into_iter().map(harmful).collect())
 }
 
 /// Finds groups without a kind and without offsets. The query `pending` selects those with pending offsets.

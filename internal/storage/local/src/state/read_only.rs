@@ -376,7 +376,7 @@ impl ReadOnlyStateDb {
         self.failed(RequestError::damage(format!("the rows of table {table} are out of order")))
     }
 
-    fn failed(&self, failure: RequestError) -> StateError {
+    pub(super) fn failed(&self, failure: RequestError) -> StateError {
         StateError::of_request(&self.path, failure)
     }
 

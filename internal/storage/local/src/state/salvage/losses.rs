@@ -49,6 +49,7 @@ pub(super) struct Losses {
     pub(super) keeps_offsets: bool,
     pub(super) lacks_cluster_id: bool,
     pub(super) lacks_users: bool,
+    pub(super) lacks_catalog: bool,
     pub(super) removed_users: Vec<String>,
     pub(super) denies_all: bool,
 }
@@ -94,6 +95,12 @@ impl Losses {
         }
         for (_, meaning) in MEANINGS.iter().filter(|(tables, _)| self.affects(tables)) {
             line(meaning)?;
+        }
+        if self.lacks_catalog {
+            line(
+                "the list of files in the bucket may be incomplete, so records that are only there may be lost; to keep them, \
+                 start with `--bucket URL --restore` in an empty directory instead",
+            )?;
         }
         if !self.removed_users.is_empty() {
             line(&format!(

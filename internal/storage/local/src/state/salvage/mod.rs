@@ -27,7 +27,7 @@ use rusqlite::Connection;
 
 use self::{losses::Losses, pages::Pages};
 use super::{
-    ReadOnlyStateDb, StateError,
+    ReadOnlyStateDb, StateError, catalog_tables,
     error::RequestError,
     listing::{self, write_topic_list},
     rebuild::write_sealed,
@@ -78,6 +78,11 @@ impl Salvage {
     /// Whether open transactions may have lost their ids, partitions or offsets.
     pub fn affects_transactions(&self) -> bool {
         self.losses.affects(&["transactions", "transaction_partitions", "pending_offsets"])
+    }
+
+    /// Whether the catalog may have lost files, or their places in the bucket.
+    pub fn affects_catalog(&self) -> bool {
+        self.losses.affects(&super::catalog_tables::NAMES)
     }
 
     /// The rows that the new database leaves out, because their producers may have begun other transactions since.
@@ -150,6 +155,7 @@ impl Salvage {
         losses.groups.dedup();
         topics::restore(&db, list, found, &mut losses)?;
         relations::restore_groups(&db, &losses, now)?;
+        relations::restore_catalog(&db, &mut losses)?;
         precautions::keep_records(&db, &mut losses)?;
         precautions::restrict_access(&db, list, &mut losses)?;
         db.execute_batch("COMMIT")?;
@@ -174,6 +180,7 @@ impl fmt::Debug for Salvage {
 fn empty_database() -> rusqlite::Result<Connection> {
     let db = Connection::open("")?;
     schema::create_tables(&db)?;
+    catalog_tables::create(&db)?;
     db.execute_batch("PRAGMA foreign_keys = OFF; BEGIN; DELETE FROM meta")?;
     Ok(db)
 }

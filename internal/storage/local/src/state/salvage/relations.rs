@@ -5,6 +5,7 @@ use ottla_storage::clock_numbers::lowest_epoch;
 use rusqlite::Connection;
 
 use super::losses::Losses;
+use crate::state::catalog_tables;
 
 /// The values that a database without checksums may have, and that a broker cannot read.
 const INVALID: [(&str, &str); 2] = [
@@ -65,6 +66,18 @@ pub(super) fn remove_unusable(db: &Connection, losses: &mut Losses) -> rusqlite:
         losses.add_table("forwards");
     }
     db.execute_batch("DELETE FROM lanes WHERE records = 0")
+}
+
+/// Mends the catalog of the bucket, or removes its tables if they are empty.
+pub(super) fn restore_catalog(db: &Connection, losses: &mut Losses) -> rusqlite::Result<()> {
+    let has_rows =
+        db.prepare("SELECT 1 FROM bucket_files UNION ALL SELECT 1 FROM bucket_pieces")?.exists([])?;
+    if !has_rows {
+        return catalog_tables::remove(db);
+    }
+    losses.lacks_catalog =
+        catalog_tables::mend(db, losses.is_outdated)? || losses.affects(&catalog_tables::NAMES);
+    Ok(())
 }
 
 /// Fits the groups to the restored topics.

@@ -9,6 +9,7 @@ use super::{
     texts,
     tree::{Row, Trees},
 };
+use crate::state::catalog_tables;
 
 /// Indexes that repeat the names and keys of their tables: each with its table, and the row that an entry gives.
 const SPARES: [(&str, &str, &str); 6] = [
@@ -68,7 +69,7 @@ impl Table {
     fn owns_stray(&self, row: &Row) -> bool {
         match (self.name.as_str(), &row.values[..]) {
             // The entries of some indexes have the same types.
-            ("meta" | "transaction_partitions", _) => false,
+            ("meta" | "transaction_partitions" | "bucket_objects", _) => false,
             ("topics", [.., Value::Text(state)]) if state != "live" && state != "deleting" => false,
             _ => self.fits(row),
         }
@@ -94,6 +95,8 @@ pub(super) fn copy(pages: &Pages, db: &Connection, losses: &mut Losses) -> rusql
     for table in &tables {
         let is_whole = match roots.get(&table.name) {
             Some(root) => copy_tree(&mut trees, *root, table, db, losses)?,
+            // Most databases have no catalog. Its stray rows show a loss.
+            None if catalog_tables::NAMES.contains(&&*table.name) => true,
             // Older formats lack some tables. Before there were settings, topics kept all records by default.
             None => has_all_roots && table.name != "settings",
         };

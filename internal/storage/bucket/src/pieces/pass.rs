@@ -1,0 +1,140 @@
+//! Brings the catalog up to one snapshot.
+
+use std::{
+    collections::{HashMap, HashSet},
+    io, mem,
+};
+
+use ottla_records::LogId;
+use ottla_storage_local::{
+    capture::files::{FileError, FileGroup, FileReader, Files, LocalFile, Snapshot},
+    catalog::{CatalogChange, CatalogFile, FileId, FileName},
+    formats::segment::Part,
+};
+
+use super::{
+    packer::{Packer, PiecesError},
+    repack::join_last_pieces,
+};
+
+/// The groups whose files this run has compared with their copies. Each has the digest of its files if the catalog has exactly those.
+pub(super) type ComparedGroups = HashMap<Option<LogId>, Option<u64>>;
+
+pub(super) struct Passes<'a> {
+    pub(super) packer: Packer<'a>,
+    pub(super) files: &'a Files,
+    pub(super) compared: &'a mut ComparedGroups,
+    pub(super) last_id: &'a mut u64,
+}
+
+impl Passes<'_> {
+    /// Removes the unchanged groups from a snapshot. Returns about how many bytes of the others are not copied.
+    pub(super) fn select(&self, snapshot: &mut Snapshot) -> io::Result<u64> {
+        let mut bytes = 0;
+        for group in mem::take(&mut snapshot.groups) {
+            let files = group.files()?;
+            if self.compared.get(&group.log()) != Some(&Some(LocalFile::digest(&files))) {
+                let copies = self.copies(group.log())?;
+                bytes += files.iter().map(|file| file.uncopied_bytes(copies.get(&file.name))).sum::<u64>();
+                snapshot.groups.push(group);
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Copies the groups of a snapshot. Returns `false` if some records have moved to files that it lacks.
+    pub(super) fn copy(&mut self, snapshot: &mut Snapshot) -> Result<bool, PiecesError> {
+        let (mut is_complete, mut copied) = (true, Vec::new());
+        for group in snapshot.groups.drain(..) {
+            let files = group.files()?;
+            let was_compared = self.compared.get_mut(&group.log()).map(Option::take).is_some();
+            let (mut copies, mut digest) = (self.copies(group.log())?, Some(LocalFile::digest(&files)));
+            for file in &files {
+                let copy = copies.remove(&file.name);
+                if copy.as_ref().is_some_and(|copy| file.is_copied(copy, was_compared)) {
+                    continue;
+                }
+                match self.copy_file(&group, file, copy.as_ref(), was_compared)? {
+                    Ok(()) => {}
+                    Err(FileError::Deleted) => digest = None,
+                    Err(FileError::Moved) => (digest, is_complete) = (None, false),
+                    Err(FileError::Io(error)) => {
+                        return Err(io::Error::other(format!("{}: {error}", file.name)).into());
+                    }
+                }
+            }
+            self.remove(copies, &files)?;
+            copied.push((group.log(), digest));
+        }
+        for log in self.packer.catalog.logs()?.into_iter().filter(|log| !snapshot.ends.contains_key(log)) {
+            self.remove(self.copies(Some(log))?, &[])?;
+        }
+        self.packer.record()?;
+        self.compared.extend(copied);
+        self.compared.retain(|log, _| log.is_none_or(|log| snapshot.ends.contains_key(&log)));
+        Ok(is_complete)
+    }
+
+    /// The inner error concerns only this file.
+    fn copy_file(
+        &mut self,
+        group: &FileGroup,
+        file: &LocalFile,
+        earlier: Option<&CatalogFile>,
+        was_compared: bool,
+    ) -> Result<Result<(), FileError>, PiecesError> {
+        self.check_running()?;
+        let new_id = FileId(*self.last_id + 1);
+        let mut reader = match FileReader::open(group, file, earlier, new_id, was_compared) {
+            Ok(reader) => reader,
+            Err(error) => return Ok(Err(error)),
+        };
+        if reader.copy.id == new_id {
+            *self.last_id += 1;
+            if let Some(&CatalogFile { id, is_remote, .. }) = earlier {
+                self.packer.change(if is_remote {
+                    CatalogChange::Removed(id)
+                } else {
+                    CatalogChange::Replaced(id)
+                })?;
+            }
+            if reader.rest() == 0 {
+                self.packer.change(CatalogChange::File(reader.copy.clone()))?;
+            }
+        } else if reader.rest() > 0 {
+            join_last_pieces(&mut self.packer, self.files, &reader.copy)?;
+        }
+        while reader.rest() > 0 {
+            let position = reader.copy.len;
+            match reader.read(self.packer.bucket.object_bytes()) {
+                Ok(bytes) => self.packer.add_piece(reader.copy.id, position, bytes)?,
+                Err(error) => return Ok(Err(error)),
+            }
+            self.packer.change(CatalogChange::File(reader.copy.clone()))?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Ends copies that are not among the `files` of their group. Only damage takes the `.cleaned` from a segment, so that stays.
+    fn remove(
+        &mut self,
+        copies: HashMap<FileName, CatalogFile>,
+        files: &[LocalFile],
+    ) -> Result<(), PiecesError> {
+        let names = HashSet::<FileName>::from_iter(files.iter().map(|file| file.name));
+        let stays = |name| matches!(name, FileName::Segment(log, base, Part::Cleaned) if names.contains(&FileName::Segment(log, base, Part::Log)));
+        copies
+            .values()
+            .filter(|it| !stays(it.name))
+            .try_for_each(|it| self.packer.change(CatalogChange::Removed(it.id)))
+    }
+
+    fn copies(&self, log: Option<LogId>) -> io::Result<HashMap<FileName, CatalogFile>> {
+        self.check_running()?;
+        Ok(self.packer.catalog.files_of(log)?.into_iter().map(|file| (file.name, file)).collect())
+    }
+
+    fn check_running(&self) -> io::Result<()> {
+        if self.files.is_stopped() { Err(io::Error::other("the broker is stopping")) } else { Ok(()) }
+    }
+}
