@@ -9,4 +9,5 @@ mod history;
 mod pieces;
 mod remote;
 mod restore;
+mod survey;
 mod tiering;

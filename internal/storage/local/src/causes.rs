@@ -6,7 +6,8 @@ pub(crate) static DISK_FULL: Cause = Cause {
     code: "disk-full",
     severity: Severity::Problem,
     what: "The disk is full.",
-    why: "Producers get errors. Reads, groups and deletions continue.",
+    why: "Producers get errors. Reads, groups and deletions continue. Tiered topics free their space as soon as the bucket \
+          has their records.",
     fix: "Enlarge the disk, or shorten the retention of the largest topic, which deletes its older records:",
     command: Command::client("ottla config set --topic=TOPIC retention.ms=MILLISECONDS"),
     ends_after: None,
@@ -86,5 +87,24 @@ pub(crate) static NO_CHECKSUMS: Cause = Cause {
     why: "Damage in it can stay unnoticed.",
     fix: "Make room for a copy of state.db, close other programs that use it, and restart the broker.",
     command: None,
+    ends_after: None,
+};
+pub(crate) static REMOTE_UNREADABLE: Cause = Cause {
+    code: "backup-object-unreadable",
+    severity: Severity::Problem,
+    what: "Records that are only in the bucket are damaged or missing there.",
+    why: "Their consumers get CORRUPT_MESSAGE. All other offsets can be read.",
+    fix: "Put the object back, for example from the bucket's versions, and remove any lifecycle rule that deletes objects. \
+          Otherwise let consumers skip these offsets.",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static DOWNLOAD_FAILS: Cause = Cause {
+    code: "backup-download-fails",
+    severity: Severity::Warning,
+    what: "The broker cannot download records that belong on its disk.",
+    why: "Consumers read them from the bucket, which is slower. Their partitions are not compacted meanwhile.",
+    fix: "Remove the cause of the error. If the disk is too small, enlarge it, or let a large topic stay in the bucket:",
+    command: Command::client("ottla config set --topic=TOPIC remote.storage.enable=true"),
     ends_after: None,
 };

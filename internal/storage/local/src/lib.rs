@@ -19,14 +19,18 @@
 //! - `retention` deletes old records, `cleaner` compacts logs, and `space` handles a full disk.
 //! - `remover` deletes files. `retention_queue` has the work for `retention`.
 //! - A `log` reads from `segment` and `wal_files`, and reports to `known_damage`.
+//! - `capture` serves the copy in a bucket, and `uncopied` tracks the changes that this copy lacks.
+//! - `remote` has the files that are only in the bucket, and `remote_access` says which threads may read them.
 //! - All background work gives way to commits at the `gate`.
 //! - `disk` and `system` make the system calls.
 
 mod access_file;
 mod aligned;
 mod arena;
+mod attached;
 mod backup_marks;
 mod bad_blocks;
+pub mod capture;
 mod causes;
 mod checkpoint;
 mod cleaner;
@@ -54,6 +58,8 @@ mod options;
 mod parent_dirs;
 mod pending_writes;
 mod recovery;
+pub mod remote;
+mod remote_access;
 mod remover;
 mod repair_swap;
 mod retention;
@@ -69,6 +75,7 @@ mod store;
 mod system;
 mod topic_list;
 mod uncached_file;
+mod uncopied;
 mod wal;
 mod wal_files;
 mod watched_disk;
@@ -76,6 +83,7 @@ mod watermark;
 #[cfg(test)]
 mod write_errors;
 
+pub use attached::AttachedBackup;
 pub use checkpoint::CheckpointError;
 pub use disk::RealDisk;
 pub use faults::FaultHandler;
@@ -85,7 +93,7 @@ pub use local::{LocalStorage, LocalStorageError};
 pub use log::LocalLog;
 pub use options::{Options, Sorting};
 pub use recovery::{KnownLogs, RecoveryError};
-pub use state::{StateDb, StateError, StateProblem};
+pub use state::{StateDb, StateError, StateProblem, catalog};
 pub use store::{Environment, LogStore, OpenError};
 pub use system::mapped_pages::handle_bus_errors;
 pub use wal::{appender::LocalAppender, replay::WalError};

@@ -20,7 +20,7 @@ use std::{
     fs::{File, TryLockError},
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     thread,
     time::Duration,
 };
@@ -29,9 +29,10 @@ use async_trait::async_trait;
 use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, Appender, BoxFuture, CleanerPace, DamageReport, DataDir, DeliveryReceiver, GroupStore, Log,
-    LogSettings, Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, SortingMetrics, Storage,
-    StorageError, StorageMetrics, Ticket, TimeJudge, TopicRow, TopicState, TopicStore,
+    AppendError, Appender, BackupStatus, BoxFuture, Capabilities, CleanerPace, DamageReport, DataDir,
+    DeliveryReceiver, GroupStore, Log, LogSettings, Produced, ProducerEntry, SchemaStore, SecurityStore,
+    SettingStore, SortingMetrics, Storage, StorageError, StorageMetrics, Ticket, TimeJudge, TopicRow,
+    TopicState, TopicStore,
     conditions::{Case, Conditions},
 };
 use parking_lot::Mutex;
@@ -39,7 +40,9 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use crate::{
+    attached::AttachedBackup,
     backup_marks::{CUT, DELETE_INCOMPLETE, cut_file, is_incomplete},
+    capture::Capture,
     causes::NO_CHECKSUMS,
     clock_file::ClockFile,
     data_dir_parts::{DataDirParts, is_unused},
@@ -50,9 +53,10 @@ use crate::{
     options::Options,
     parent_dirs::sync_parents_during,
     recovery::{KnownLogs, RecoveryError},
+    remote::{RemoteFiles, RemoteOptions},
     repair_swap,
     space::Space,
-    state::{FoundTopics, StateDb, StateError, listing::check_database},
+    state::{FoundTopics, StateDb, StateError, catalog::Catalog, listing::check_database},
     store::{Environment, LogStore},
     system::mapped_pages::{AwaitSpace, guard_mapped_pages},
     watched_disk::WatchedDisk,
@@ -60,12 +64,15 @@ use crate::{
 
 /// The storage of a data directory.
 pub struct LocalStorage {
+    /// It comes first, so that its threads end before the other parts are dropped.
+    backup: Option<Arc<dyn AttachedBackup>>,
     logs: Arc<LogStore>,
     listing: Arc<ListingStores>,
     state: Arc<StateDb>,
     faults: Faults,
     space: Arc<Space>,
     disk: WatchedDisk,
+    capture: OnceLock<Capture>,
     /// `Some` until the storage is closed.
     lock: Arc<Mutex<Option<DirLock>>>,
 }
@@ -110,6 +117,13 @@ pub enum LocalStorageError {
         dir: PathBuf,
         missing: Vec<PathBuf>,
     },
+    /// Some records are only in a bucket, and the caller has given none.
+    #[error(
+        "some records of {} are only in its bucket, so the broker needs that to start: add `--bucket URL`, with the URL \
+         from the file `bucket` in this directory",
+        dir.display()
+    )]
+    BucketMissing { dir: PathBuf },
     /// The lock file cannot be opened or locked.
     #[error(
         "cannot lock {}: {error}; the data directory must be writable: check its permissions and mount \
@@ -141,6 +155,16 @@ impl LocalStorage {
     /// No producer expires before [`Storage::set_producer_expiration`] is called, whatever `options` say. The
     /// database may hold a longer time, which the caller can only read after this call.
     pub fn open(environment: Environment, dir: &Path, options: &Options) -> Result<Self, LocalStorageError> {
+        Self::open_with_bucket(environment, dir, options, None)
+    }
+
+    /// Like [`open`](Self::open). With `remote`, the store reads the files that are only in its bucket, and heals others from there.
+    pub fn open_with_bucket(
+        environment: Environment,
+        dir: &Path,
+        options: &Options,
+        remote: Option<RemoteOptions>,
+    ) -> Result<Self, LocalStorageError> {
         let lock = lock(dir)?;
         let repaired = repair_swap::finish(environment.disk.as_ref(), dir);
         if let Some(kept) = repaired.map_err(|(path, error)| RecoveryError::Io { path, error })? {
@@ -215,11 +239,21 @@ impl LocalStorage {
             options.wal_file_bytes,
         );
         let environment = Environment { disk: Arc::new(disk.clone()), faults: handler, ..environment };
+        let (catalog, failure) =
+            (Catalog::of(state.clone()), |error| RecoveryError::Io { path: dir.into(), error });
+        if remote.is_none() && catalog.has_remote_files().map_err(failure)? {
+            return Err(LocalStorageError::BucketMissing { dir: dir.into() });
+        }
+        let Environment { disk: local, clock, .. } = environment.clone();
+        let remote = remote.map(|remote| {
+            RemoteFiles::open(remote, catalog, (local, dir), &known.live, clock, conditions.clone())
+        });
+        let remote = remote.transpose().map_err(failure)?;
         let options = Options { producer_expiration: Duration::MAX, ..options.clone() };
         let logs = Arc::new(LogStore::open_with(
             conditions.clone(),
             (time, Some(clock_file)),
-            environment,
+            (environment, remote),
             dir,
             &known,
             &options,
@@ -248,19 +282,35 @@ impl LocalStorage {
             Ok(())
         }));
         Ok(Self {
+            backup: None,
             logs,
             listing: Arc::new(listing),
             state,
             faults,
             space,
             disk,
+            capture: OnceLock::new(),
             lock: Arc::new(Mutex::new(Some(lock))),
         })
+    }
+
+    /// The list of the files that are in the bucket.
+    pub fn catalog(&self) -> Catalog {
+        Catalog::of(self.state.clone())
+    }
+
+    pub fn attach(&mut self, backup: Arc<dyn AttachedBackup>) {
+        self.backup = Some(backup);
     }
 
     /// The store of logs, for functions that [`Storage`] does not offer.
     pub fn logs(&self) -> &LogStore {
         &self.logs
+    }
+
+    /// The changes for the copy in a bucket. The first call begins to track them.
+    pub fn capture(&self) -> Capture {
+        self.capture.get_or_init(|| Capture::start(self.logs.clone(), self.state.clone())).clone()
     }
 }
 
@@ -284,6 +334,10 @@ impl Storage for LocalStorage {
 
     fn security(&self) -> &dyn SecurityStore {
         &*self.listing
+    }
+
+    fn capabilities(&self) -> &'static Capabilities {
+        self.logs.remote_files().map_or(&Capabilities::LOCAL, |remote| remote.capabilities())
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -312,6 +366,19 @@ impl Storage for LocalStorage {
 
     fn measure_conditions(&self) {
         self.disk.pending_writes().measure(self.logs.conditions());
+        if let Some(backup) = &self.backup {
+            backup.measure_conditions();
+        }
+    }
+
+    fn backup(&self) -> Option<BackupStatus> {
+        self.backup.as_ref().map(|backup| backup.status())
+    }
+
+    fn set_backup_history(&self, history: Duration) {
+        if let Some(backup) = &self.backup {
+            backup.set_history(history);
+        }
     }
 
     fn damage(&self) -> Option<DamageReport> {
@@ -378,9 +445,12 @@ impl Storage for LocalStorage {
     async fn close(&self) -> Result<(), StorageError> {
         let (done, closed) = oneshot::channel();
         let (logs, state, lock) = (self.logs.clone(), self.state.clone(), self.lock.clone());
-        let (listing, space) = (self.listing.clone(), self.space.clone());
+        let (listing, space, backup) = (self.listing.clone(), self.space.clone(), self.backup.clone());
         // Closing waits for the storage threads, and a network thread must not wait.
         let closing = move || {
+            if let Some(backup) = backup {
+                backup.close();
+            }
             logs.close();
             listing.close();
             state.close();

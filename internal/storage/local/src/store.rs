@@ -47,8 +47,9 @@ use crate::{
     log::{LocalLog, Readers, view::LogView},
     options::Options,
     recovery::{KnownLogs, Recovered, RecoveryError, recover},
+    remote::{Downloader, RemoteFiles},
     remover::{Removals, Remover},
-    retention::{DiskLimit, Retention},
+    retention::{DiskLimit, Eviction, Retention},
     retention_queue::{RetentionQueue, RetentionSchedule},
     scrub::{OtherFiles, ScrubState, Scrubber},
     sealed::space::has_several_file_systems,
@@ -84,21 +85,22 @@ pub struct LogStore {
     arena: Arena,
     /// Appends markers even on a full disk, as long as the WAL has space.
     markers: LocalAppender,
-    inbox: Arc<WalInbox>,
-    readers: Arc<Readers>,
-    flush_queue: Arc<FlushQueue>,
-    removals: Arc<Removals>,
+    pub(crate) inbox: Arc<WalInbox>,
+    pub(crate) readers: Arc<Readers>,
+    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) removals: Arc<Removals>,
     retention: Arc<RetentionQueue>,
     pacer: Arc<Pacer>,
-    scrub: Arc<ScrubState>,
+    pub(crate) scrub: Arc<ScrubState>,
+    remote: Option<Arc<RemoteFiles>>,
     /// Tells the keeper to stop.
     stop: Arc<AtomicBool>,
-    ring: Arc<Ring>,
+    pub(crate) ring: Arc<Ring>,
     faults: Faults,
     conditions: Conditions,
     time: Arc<TimeJudge>,
     /// The logs that were recovered or opened.
-    logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
+    pub(crate) logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
     /// Logs that exist on the disk but were not recovered.
     unknown: Arc<HashSet<LogId>>,
     epoch: LeaderEpoch,
@@ -119,6 +121,7 @@ struct Threads {
     retention: Option<JoinHandle<()>>,
     remover: Option<JoinHandle<()>>,
     scrubber: Option<JoinHandle<()>>,
+    downloader: Option<JoinHandle<()>>,
     cleaners: Vec<JoinHandle<()>>,
     readers: Vec<JoinHandle<()>>,
 }
@@ -141,20 +144,21 @@ impl LogStore {
     ) -> Result<Self, OpenError> {
         let conditions = Conditions::new(environment.clock.clone());
         let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
-        Self::open_with(conditions, (time, None), environment, root, known, options, gone)
+        Self::open_with(conditions, (time, None), (environment, None), root, known, options, gone)
     }
 
     /// Like [`open`](Self::open), with the caller's table of conditions and judge of the time.
     pub(crate) fn open_with(
         conditions: Conditions,
         (time, mut clock_file): (Arc<TimeJudge>, Option<ClockFile>),
-        environment: Environment,
+        (environment, remote): (Environment, Option<Arc<RemoteFiles>>),
         root: &Path,
         known: &KnownLogs,
         options: &Options,
         gone: GoneHandler,
     ) -> Result<Self, OpenError> {
         let Environment { disk, random, faults, .. } = environment;
+        let disk = remote.as_ref().map_or(disk, |remote| remote.disk());
         let dirs = [root.join("logs"), root.join("wal"), root.join("checkpoint")];
         let io = |path: &Path| {
             let path = path.to_path_buf();
@@ -166,14 +170,22 @@ impl LogStore {
         disk.sync_dir(root).map_err(|error| io(root)(error.into()))?;
         let [logs_dir, wal_dir, checkpoint_dir] = dirs;
         let files = Arc::new(SegmentFiles::new(disk.clone(), logs_dir, options.max_open_files));
-        let recovered =
-            recover(&disk, &files, wal_dir.clone(), checkpoint_dir, known, options, time.now_for_numbers())?;
+        let recovered = recover(
+            &files,
+            remote.as_deref(),
+            wal_dir.clone(),
+            checkpoint_dir,
+            known,
+            options,
+            time.now_for_numbers(),
+        )?;
         clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io(&root.join(CLOCK_FILE)))?;
         let wal_max = match options.wal_max {
             Some(bytes) => bytes.min(RING_BYTES_MAX),
             None => default_wal_max(disk.as_ref(), &wal_dir).map_err(io(root))?,
         };
         let prepared = PreparedStart {
+            remote,
             disk,
             time,
             clock_file,
@@ -196,8 +208,18 @@ impl LogStore {
         options: &Options,
         gone: GoneHandler,
     ) -> Result<Self, OpenError> {
-        let PreparedStart { disk, time, clock_file, random, faults, conditions, files, wal_dir, wal_max } =
-            prepared;
+        let PreparedStart {
+            remote,
+            disk,
+            time,
+            clock_file,
+            random,
+            faults,
+            conditions,
+            files,
+            wal_dir,
+            wal_max,
+        } = prepared;
         let clock: Arc<dyn Clock> = time.clone();
         recovered.report(&conditions);
         files.sealed.attach_broker(conditions.clone(), clock.clone());
@@ -375,6 +397,7 @@ impl LogStore {
         let (retention_cleaner, cleaners) =
             (cleaner(None), Vec::from_iter((0..team.size).map(Some).map(cleaner)));
         let scrubber = Scrubber {
+            remote: remote.clone(),
             conditions: conditions.clone(),
             state: scrub.clone(),
             root: root.into(),
@@ -417,12 +440,13 @@ impl LogStore {
             retention: RetentionSchedule::new(
                 retention_queue.clone(),
                 options.retention_interval,
-                disk_limit.is_some(),
+                disk_limit.is_some() || remote.is_some(),
             ),
             deleted_logs: DeletedLogs::new(known.deleting.iter().copied(), first_free, gone),
             memory: MemoryKeeper::new(arena.clone(), inbox.clone(), producer_max_age_ms.clone()),
         };
         let retention = Retention {
+            eviction: remote.clone().map(|remote| Eviction::new(remote, options.retention_disk_percent)),
             conditions: conditions.clone(),
             queue: retention_queue.clone(),
             logs: logs.clone(),
@@ -465,7 +489,24 @@ impl LogStore {
                 .readers
                 .push(reader.map_err(|error| RecoveryError::Io { path: root.to_path_buf(), error })?);
         }
+        if let Some(remote) = &remote {
+            let downloader = Downloader::new(
+                remote.clone(),
+                readers.files.clone(),
+                logs.clone(),
+                options.retention_disk_percent,
+            );
+            threads.downloader = spawn("downloader", Box::new(move || downloader.run()))?;
+            for _ in 0..remote.readers {
+                threads.readers.push(
+                    readers
+                        .spawn_remote(&faults)
+                        .map_err(|error| RecoveryError::Io { path: root.into(), error })?,
+                );
+            }
+        }
         Ok(Self {
+            remote,
             arena,
             markers,
             inbox,
@@ -528,6 +569,11 @@ impl LogStore {
 
     pub(crate) fn workers(&self) -> &RecordWorkers {
         &self.readers.workers
+    }
+
+    /// `None` without a bucket.
+    pub fn remote_files(&self) -> Option<Arc<RemoteFiles>> {
+        self.remote.clone()
     }
 
     /// The known damage in the logs.
@@ -668,6 +714,8 @@ impl LogStore {
         self.readers.files.gate.stop();
         self.pacer.stop();
         self.scrub.stop();
+        self.remote.iter().for_each(|remote| remote.signal.stop());
+        join(threads.downloader.take());
         join(threads.scrubber.take());
         join(threads.cleaners.drain(..));
         self.inbox.send(Control::Stop);
@@ -698,6 +746,7 @@ impl std::fmt::Debug for LogStore {
 }
 
 struct PreparedStart {
+    remote: Option<Arc<RemoteFiles>>,
     disk: Arc<dyn Disk>,
     time: Arc<TimeJudge>,
     clock_file: Option<ClockFile>,

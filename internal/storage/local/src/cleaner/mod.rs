@@ -153,6 +153,10 @@ impl Cleaner {
     fn visit(&mut self, log: &Arc<LocalLog>) -> io::Result<Duration> {
         let Some(compaction) = log.settings().compaction else { return Ok(Duration::MAX) };
         let _rewriting = log.rewriting.lock();
+        // A round needs all segments, so it waits for their download.
+        if log.with(|view| view.segments.iter().any(|segment| segment.is_remote())) {
+            return Ok(Duration::MAX);
+        }
         let now = self.time.now_for_compaction(&compaction);
         let Some(plan) = self.plan(log, now.earliest)? else { return Ok(Duration::MAX) };
         Ok(match plan.need.clone() {

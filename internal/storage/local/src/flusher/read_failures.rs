@@ -7,7 +7,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::conditions::{Case, Conditions};
 use parking_lot::Mutex;
 
-use crate::causes::CANNOT_SORT;
+use crate::{causes::CANNOT_SORT, remote_access::RemoteError};
 
 /// A batch counts as lost when all attempts in this time have found it so.
 const LOST_AFTER: Duration = Duration::from_secs(600);
@@ -23,7 +23,8 @@ pub(crate) struct ReadFailures(Mutex<SortedMap<LogId, ReadFailure>>);
 struct ReadFailure {
     offset: Offset,
     is_loss: bool,
-    case: Case,
+    /// `None` while the batch only waits for its download.
+    case: Option<Case>,
     since: Duration,
     attempts: u32,
     retry_at: Duration,
@@ -44,7 +45,7 @@ impl ReadFailures {
         let same = failures.get(&log).filter(|it| (it.offset, it.is_loss) == (offset, is_loss));
         let (since, attempts) = same.map_or((now, 1), |it| (it.since, it.attempts + 1));
         let retry_at = now + PAUSE_MAX.min(Duration::from_secs(2_u64.saturating_pow(attempts - 1)));
-        let case = Case::new(&why.file, &why.error);
+        let case = (!RemoteError::is_not_local(&why.error)).then(|| Case::new(&why.file, &why.error));
         failures.insert(log, ReadFailure { offset, is_loss, case, since, attempts, retry_at });
         is_loss && attempts >= ATTEMPTS_MIN && now >= since + LOST_AFTER
     }
@@ -62,7 +63,7 @@ impl ReadFailures {
         }
         failures.retain(|log, failure| next_to_flush(*log) == Some(failure.offset));
         let mut cases = Vec::<Case>::new();
-        for ReadFailure { case, .. } in failures.values() {
+        for case in failures.values().flat_map(|failure| &failure.case) {
             if cases.iter().all(|other| other.subject != case.subject) {
                 cases.push(case.clone());
             }

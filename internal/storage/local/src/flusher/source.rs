@@ -96,12 +96,19 @@ impl RunSource<'_> {
     fn read_entry(&self, entry: &TailEntry) -> io::Result<BatchToFlush> {
         let listed = entry.to_sealed(self.log.id());
         match entry.bytes.clone().map_or_else(|| read_batch(entry), Ok) {
-            Err(error) if error.kind() == ErrorKind::InvalidData => {
+            Err(error) if error.kind() == ErrorKind::InvalidData && !self.awaits_healing(listed.file) => {
                 let (blocks, range) = read_blocks(entry, |file, buf, at| file.read_at(buf, at))?;
                 Ok(with_known_header(listed, blocks.as_slice()[range].to_vec()))
             }
             bytes => Ok(BatchToFlush { entry: listed, bytes: bytes?, is_intact: true }),
         }
+    }
+
+    fn awaits_healing(&self, sequence: u64) -> bool {
+        self.files
+            .sealed
+            .get(sequence)
+            .is_some_and(|file| self.log.known_damage().awaits_healing(file.number))
     }
 
     /// Returns whether the batch at this offset counts as lost.
@@ -112,7 +119,8 @@ impl RunSource<'_> {
     /// Returns the remains of the batch if it counts as lost.
     fn unreadable(&self, batch: SealedBatch, error: io::Error) -> io::Result<Option<BatchToFlush>> {
         let file = self.files.sealed.get(batch.file);
-        let is_loss = is_bad_block(&error) || error.kind() == ErrorKind::NotFound;
+        let is_loss =
+            (is_bad_block(&error) || error.kind() == ErrorKind::NotFound) && !self.awaits_healing(batch.file);
         let name = file.map_or("wal".into(), |file| wal_file_name(file.number));
         let is_lost = self.fail(batch.base, &Unreadable { file: name, error, is_loss });
         // The further batches of a file do not wait again.

@@ -4,13 +4,14 @@ mod signal;
 
 use std::{mem, ops::Range, path::Path};
 
-use ottla_lean::SortedSet;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LogId, Offset};
 use ottla_storage::Damage;
 use parking_lot::Mutex;
 
-use self::signal::Signal;
+pub(crate) use self::signal::Signal;
 use crate::{
+    remote_access,
     segment::files::{Part, file_name},
     wal_files::ring,
 };
@@ -76,6 +77,8 @@ pub(crate) struct KnownDamage {
     ranges: Mutex<Vec<DamagedRange>>,
     /// The segments that the scrubber must examine before it continues its round.
     suspects: Mutex<SortedSet<(LogId, Offset)>>,
+    /// The sealed files in which the flusher has met damage, and whether healing has failed. `None` without a bucket.
+    pub(crate) sealed_to_heal: Mutex<Option<SortedMap<u64, bool>>>,
     /// Wakes the scrubber.
     pub(crate) signal: Signal,
 }
@@ -83,6 +86,10 @@ pub(crate) struct KnownDamage {
 impl KnownDamage {
     /// Records damage that a reader has met. The scrubber then finds out its whole extent.
     pub(crate) fn found(&self, log: LogId, file: DamagedFile, offsets: Range<Offset>, what: &str) {
+        // Damage in the bucket has a condition of its own, and no repair of the disk would help.
+        if remote_access::is_allowed() {
+            return;
+        }
         let range = DamagedRange::new(log, file, offsets, what);
         let (log, base) = range.suspect();
         if add(&mut self.ranges.lock(), range) {
@@ -96,6 +103,16 @@ impl KnownDamage {
         if suspects.len() < ENTRIES_MAX && suspects.insert((log, base)) {
             self.signal.wake();
         }
+    }
+
+    /// Whether the flusher must wait, because the bucket may have an intact copy of this sealed file.
+    pub(crate) fn awaits_healing(&self, number: u64) -> bool {
+        let awaits =
+            self.sealed_to_heal.lock().as_mut().is_some_and(|files| !*files.entry(number).or_default());
+        if awaits {
+            self.suspect(WAL_FILES, Offset(number.cast_signed()));
+        }
+        awaits
     }
 
     pub(crate) fn take_suspects(&self) -> SortedSet<(LogId, Offset)> {

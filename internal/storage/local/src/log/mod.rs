@@ -2,12 +2,14 @@
 
 mod by_time;
 mod content;
+mod copy;
 pub(crate) mod epochs;
 mod log_file;
 pub(crate) mod offline;
 mod read;
 mod read_ahead;
 mod readers;
+mod remote_readers;
 mod reread;
 mod seek;
 mod tail;
@@ -33,19 +35,23 @@ use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
-    OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, TimeQuery,
+    OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Tiering, Tiers, TimeQuery,
 };
 use parking_lot::{Mutex, MutexGuard};
 
 use self::view::{LogView, TAIL_ENTRY_COST};
 pub(crate) use self::{
+    copy::CopyRead,
     log_file::LogFile,
     readers::Readers,
     tail::{note_flushed_damage, read_batch, read_blocks},
     unsorted_rest::UnsortedRest,
     wal_run::{fill_run, load, open_run},
 };
-use crate::segment::padding::Padding;
+use crate::{
+    known_damage::KnownDamage,
+    segment::{Segment, padding::Padding},
+};
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.
 const RECENT_RUNS: u32 = 64;
@@ -105,9 +111,24 @@ impl LocalLog {
         use_view(&mut self.view.lock())
     }
 
+    /// The segment that begins at this offset.
+    pub(crate) fn segment_at(&self, base: Offset) -> Option<Arc<Segment>> {
+        self.with(|view| {
+            Some(view.segments[view.segments.binary_search_by_key(&base, |it| it.base()).ok()?].clone())
+        })
+    }
+
+    pub(crate) fn known_damage(&self) -> &KnownDamage {
+        &self.readers.damage
+    }
+
     /// The current settings.
     pub(crate) fn settings(&self) -> LogSettings {
         self.settings.lock().clone()
+    }
+
+    pub(crate) fn tiering(&self) -> Option<Tiering> {
+        self.settings.lock().tiering
     }
 
     /// Whether the topic is compacted.
@@ -201,6 +222,11 @@ impl Log for LocalLog {
         self.with(|view| view.size())
     }
 
+    fn tiers(&self) -> Option<Tiers> {
+        let is_tiered = self.tiering().is_some();
+        Some(self.with(|view| view.tiers(is_tiered)))
+    }
+
     fn traffic(&self) -> &LogTraffic {
         &self.traffic
     }
@@ -227,6 +253,10 @@ impl Log for LocalLog {
         })
     }
 
+    fn prepare_read(&self, request: ReadRequest) {
+        self.readers.prepare_remote(self, request.offset);
+    }
+
     fn read_again(
         self: Arc<Self>,
         origin: ReadOrigin,
@@ -236,7 +266,7 @@ impl Log for LocalLog {
         let (readers, log) = (self.readers.clone(), self);
         Box::pin(async move {
             readers
-                .on_reader_thread(move |readers| readers.read_again_blocking(&log, origin, skip, len))
+                .on_reader_thread(move |readers| readers.read_again_blocking(&log, origin.clone(), skip, len))
                 .await
         })
     }
@@ -270,7 +300,9 @@ impl Log for LocalLog {
         let rest = (!indexes.is_empty()).then(|| (self.readers.clone(), self));
         Box::pin(async move {
             let Some((readers, log)) = rest else { return Ok(search) };
-            readers.on_reader_thread(move |readers| readers.find_aborted(&log, &indexes, search)).await
+            readers
+                .on_reader_thread(move |readers| readers.find_aborted(&log, &indexes, search.clone()))
+                .await
         })
     }
 

@@ -28,6 +28,7 @@ use crate::{
         tail,
         view::{Location, LogView},
     },
+    remote_access,
     segment::{Segment, files::Part, rebuild::rebuild_closed},
 };
 
@@ -38,6 +39,9 @@ const SEND_FILE_MIN: u64 = 64 << 10;
 pub(super) const LARGE_BATCH: usize = 1 << 20;
 /// The most bytes to copy at once, except for a single batch.
 const COPY_MAX: u64 = 1 << 20;
+
+/// A consumer that reads a remote segment in order gets this many of its reads loaded at once.
+const REMOTE_READS_AHEAD: u64 = 4;
 
 /// The most empty batches that one read skips.
 const EMPTY_BATCHES_MAX: usize = 10_000;
@@ -54,12 +58,7 @@ impl Readers {
     /// Starts a reader thread.
     pub(crate) fn spawn(self: &Arc<Self>, number: usize, faults: &Faults) -> io::Result<JoinHandle<()>> {
         let (readers, others) = (self.clone(), self.clone());
-        let abandon = move || {
-            others.stop();
-            let unanswered = std::mem::take(&mut others.queue.lock().requests);
-            drop(unanswered);
-        };
-        faults.spawn(&format!("reader-{number}"), move || readers.run(), abandon)
+        faults.spawn(&format!("reader-{number}"), move || readers.run(), move || others.abandon())
     }
 
     fn run(&self) {
@@ -88,7 +87,11 @@ impl Readers {
                 }
             };
             match job {
-                Job::Answer(request) => request(self, &untaken),
+                Job::Answer(mut request) => {
+                    if !request(self, &untaken) {
+                        self.queue_remote(request);
+                    }
+                }
                 Job::Ahead(segment, epochs) => self.read_ahead(segment, epochs),
                 Job::SealedAhead(sequence) => self.read_sealed_ahead(sequence),
                 Job::Rebuild(segment, settings) => self.rebuild(&segment, &settings),
@@ -98,7 +101,7 @@ impl Readers {
 
     fn rebuild(&self, segment: &Arc<Segment>, settings: &LogSettings) {
         let (log, base) = (segment.log(), segment.base());
-        let Some(_names) = segment.hold_names() else { return };
+        let Some(_names) = segment.hold_names().filter(|_| !segment.is_remote()) else { return };
         match self.open_log(segment).and_then(|file| rebuild_closed(&self.files, segment, &file, settings)) {
             Ok(rebuilt) => {
                 segment.set_index_lens(&rebuilt);
@@ -120,7 +123,7 @@ impl Readers {
     /// Lets a reader thread do `read`, and returns the result.
     pub(super) async fn on_reader_thread<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Self) -> Result<T, ReadError> + Send + 'static,
+        read: impl Fn(&Self) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         self.copy_on_reader_thread(read, |_| 0).await
     }
@@ -128,17 +131,21 @@ impl Readers {
     /// The same for a read whose memory nobody has reserved. `copied` gives the size of its result.
     pub(super) async fn copy_on_reader_thread<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Self) -> Result<T, ReadError> + Send + 'static,
+        read: impl Fn(&Self) -> Result<T, ReadError> + Send + 'static,
         copied: fn(&T) -> usize,
     ) -> Result<T, ReadError> {
         let (answer, result) = oneshot::channel();
+        let mut answer = Some(answer);
         let request = move |readers: &Self, untaken: &Arc<Untaken>| {
             // Skip the read if nobody waits for it any more.
-            if !answer.is_closed() {
-                let result = read(readers);
+            if answer.as_ref().is_some_and(|answer| !answer.is_closed()) {
+                let Some(result) = remote_access::unless_refused(|| read(readers)) else { return false };
                 let bytes = result.as_ref().map_or(0, copied);
-                let _ = answer.send((result, (bytes > 0).then(|| untaken.add(bytes))));
+                let _ = answer
+                    .take()
+                    .map(|answer| answer.send((result, (bytes > 0).then(|| untaken.add(bytes)))));
             }
+            true
         };
         {
             let mut queue = self.queue.lock();
@@ -260,7 +267,17 @@ impl Readers {
         waiting: Waiting,
     ) -> Result<Read, SegmentError> {
         let &SegmentLocation { ref segment, len, end, bounds } = location;
-        log.record_read();
+        if request.max_bytes == 0 && !request.at_least_one && segment.is_remote() {
+            return Ok(Read { bounds, pieces: Vec::new(), more: true, origin: request.offset.into() });
+        }
+        // A search in a remote index takes several requests, so a consumer continues where its last read has ended.
+        let continued = if segment.is_remote() {
+            remote_access::require()?;
+            segment.checked().position_of(request.offset)
+        } else {
+            log.record_read();
+            None
+        };
         let (file, index) = if waiting == Waiting::Allowed {
             (self.files.of(segment, Part::Log)?, self.index(segment, Part::Index)?)
         } else {
@@ -275,7 +292,10 @@ impl Readers {
             may_wait: waiting == Waiting::Allowed,
             interval: log.settings().index_interval_bytes.into(),
         };
-        let found = seek.seek(request.offset, len);
+        if let Some(at) = continued {
+            file.inner.start_reading(at, REMOTE_READS_AHEAD * COPY_MAX.min(request.max_bytes as u64))?;
+        }
+        let found = seek.seek_from(continued, request.offset, len);
         if index.is_none() || segment.index_is_wrong() || found.as_ref().is_ok_and(|s| s.index_is_wrong) {
             self.want_rebuild(log, segment);
         }

@@ -23,7 +23,7 @@ impl Readers {
     /// Starts read-ahead after a read of `from..end`, unless the first half of the next range is already checked.
     pub(super) fn request_read_ahead(&self, log: &LocalLog, segment: &Arc<Segment>, from: u64, end: u64) {
         let until = segment.len().min(end + (2 * (end - from)).min(AHEAD_MAX));
-        if end - from < READ_MIN || until <= end {
+        if end - from < READ_MIN || until <= end || segment.is_remote() {
             return;
         }
         let middle = end + (until - end) / 2;

@@ -74,6 +74,23 @@ impl Seek<'_> {
         }
     }
 
+    /// Like [`seek`](Self::seek), but first tries a position at which a checked batch ends.
+    pub(super) fn seek_from(
+        &self,
+        at: Option<u64>,
+        wanted: Offset,
+        len: u64,
+    ) -> Result<FoundBatch, SegmentError> {
+        if let Some(at) = at
+            && let Some(header) =
+                self.header(&mut Window { bytes: vec![0; HEADER_SIZE], len: 0, at: 0 }, at, len)?
+            && header.base_offset == wanted
+        {
+            return Ok(FoundBatch { at, header, index_is_wrong: false });
+        }
+        self.seek(wanted, len)
+    }
+
     /// Finds a batch through the index alone, after the damage `what`. `None` unless a seal proves the index.
     fn seek_listed(
         &self,

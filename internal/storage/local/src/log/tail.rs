@@ -14,8 +14,17 @@ use super::{
     wal_run::{COPY_MAX, check, copy_run},
 };
 use crate::{
-    arena::Piece, bad_blocks::is_bad_block, gate::Backlog, known_damage::DamagedFile, segment::files::Part,
+    arena::Piece,
+    bad_blocks::is_bad_block,
+    gate::Backlog,
+    known_damage::DamagedFile,
+    remote_access::{self, RemoteError},
+    segment::files::Part,
 };
+
+/// In a remote file, each such block with a batch can cost a request.
+const REMOTE_BLOCK: u64 = 64 << 10;
+const REMOTE_BLOCKS_MAX: usize = 16;
 
 /// Reads from the WAL. `None` if the batches have moved meanwhile.
 pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>, ReadError> {
@@ -23,13 +32,29 @@ pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>,
 }
 
 fn try_read(log: &LocalLog, request: ReadRequest) -> io::Result<Read> {
+    // Even a lookup can cost a request to the bucket.
+    if request.max_bytes == 0 && !request.at_least_one {
+        return Ok(Read {
+            bounds: log.bounds(),
+            pieces: Vec::new(),
+            more: true,
+            origin: request.offset.into(),
+        });
+    }
     let mut run = log.unflushed_run(request.offset, request.max_bytes.min(COPY_MAX))?;
     run.retain(|entry| entry.base < request.end);
     let (bounds, origin) = (log.bounds(), request.offset.into());
     if run.first().is_none_or(|first| first.len as usize > request.max_bytes && !request.at_least_one) {
         return Ok(Read { bounds, pieces: Vec::new(), more: true, origin });
     }
-    log.readers.load_wanted_files(log.id, &mut run);
+    if remote_access::is_allowed() {
+        let neighbours = run.chunk_by(|one, next| {
+            one.wal.number == next.wal.number && one.at / REMOTE_BLOCK == next.at / REMOTE_BLOCK
+        });
+        run.truncate(neighbours.take(REMOTE_BLOCKS_MAX).map(<[_]>::len).sum());
+    } else {
+        log.readers.load_wanted_files(log.id, &mut run);
+    }
     let (bytes, next) = read_run(log, &run)?;
     let more = next < bounds.high_watermark.min(request.end);
     Ok(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more, origin })
@@ -69,7 +94,7 @@ fn read_run(log: &LocalLog, run: &[TailEntry]) -> io::Result<(Bytes, Offset)> {
 }
 
 fn is_damage(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::InvalidData || is_bad_block(error)
+    error.kind() == io::ErrorKind::InvalidData || is_bad_block(error) || RemoteError::is_damage(error)
 }
 
 /// Makes it known that the flusher has moved a damaged batch into a segment.

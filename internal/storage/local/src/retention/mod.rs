@@ -7,13 +7,20 @@
 //! Records are deleted in whole segments, oldest first. The new log start is durable before a file is removed,
 //! so a crash never brings records back. If all records of a log are deleted, the flusher leaves the active
 //! segment, so that it can be removed too. Only [`large_segments`] deletes a part of a segment. [`unsorted`] records go batch by batch.
+//!
+//! The same thread runs [`eviction`], which frees space without deleting records, and so comes before the limit.
 
 mod disk_limit;
+mod eviction;
 mod expired;
 mod large_segments;
 mod oldest;
 
-use std::{io, ops::Range, sync::Arc};
+use std::{
+    io,
+    ops::Range,
+    sync::{Arc, atomic::Ordering},
+};
 
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
@@ -23,8 +30,8 @@ use ottla_storage::{
 };
 use tokio::sync::oneshot;
 
-pub(crate) use self::disk_limit::DiskLimit;
 use self::expired::Expired;
+pub(crate) use self::{disk_limit::DiskLimit, eviction::Eviction};
 use crate::{
     cleaner::Cleaner,
     faults::Faults,
@@ -32,6 +39,7 @@ use crate::{
     full_disk::is_full,
     gate::Backlog,
     log::{LocalLog, Logs, Readers, UnsortedRest, view::LogView},
+    remote_access::RemoteError,
     remover::Removals,
     retention_queue::{RetentionQueue, Work},
     segment::Segment,
@@ -39,6 +47,7 @@ use crate::{
 };
 
 const SETTING: &str = "log.retention.disk.percent";
+const TIERING: &str = "tiered storage";
 /// A quiet log whose records were all deleted keeps its active segment, unless it has at least this many bytes.
 const EMPTIED_BYTES: u64 = 1 << 20;
 
@@ -61,6 +70,8 @@ pub(crate) struct Retention {
     pub(crate) time: Arc<TimeJudge>,
     /// `None` without a limit for the whole disk.
     pub(crate) disk_limit: Option<DiskLimit>,
+    /// `None` without a bucket.
+    pub(crate) eviction: Option<Eviction>,
 }
 
 /// A new log start that is not durable yet.
@@ -89,7 +100,7 @@ impl Retention {
                     logs.into_iter().for_each(|log| self.remove_deleted(log));
                     self.check_disk_if_due(&mut Vec::new());
                 }
-                Work::Disk => self.keep_disk_below_limit(),
+                Work::Disk => self.check_disk(),
             }
         }
     }
@@ -104,6 +115,7 @@ impl Retention {
             self.check_disk_if_due(&mut moves);
             self.remove_segments(&log);
             self.roll_if_due(&log);
+            self.close_for_local_retention(&log);
             if let Expired::Before(start) | Expired::Everything(start) = self.expired(&log, &mut failing) {
                 let settings = log.settings();
                 let start = start.min(settings.kept_from.unwrap_or(start));
@@ -112,8 +124,9 @@ impl Retention {
                 }
             }
         }
-        let still_fails =
-            |case: &Case| case.subject == SETTING || failing.iter().any(|name| **name == case.subject);
+        let still_fails = |case: &Case| {
+            [SETTING, TIERING].contains(&&*case.subject) || failing.iter().any(|name| **name == case.subject)
+        };
         self.conditions.retain(&RETENTION_FAILS, &still_fails);
         self.finish(moves);
     }
@@ -178,6 +191,7 @@ impl Retention {
             let walked = self.choose_unsorted(&mut rest, limit, surplus).map(|time| kept_by = time);
             // The files of sorted batches may vanish.
             if let Err(error) = walked
+                && !RemoteError::is_not_local(&error)
                 && log.with(|view| view.flushed_end <= rest.start)
             {
                 fail(format!("cannot tell which records are old: {error}"));
@@ -217,8 +231,14 @@ impl Retention {
     fn check_disk_if_due(&mut self, pending: &mut Vec<LogStartMove>) {
         if self.queue.take_disk_check() {
             self.finish(std::mem::take(pending));
-            self.keep_disk_below_limit();
+            self.check_disk();
         }
+    }
+
+    fn check_disk(&mut self) {
+        let needs_sorting = self.evict_segments();
+        self.keep_disk_below_limit();
+        self.cleaner.files.sealed.space.is_wanted.fetch_or(needs_sorting, Ordering::AcqRel);
     }
 
     /// Deletes the oldest segments of all logs until the disk holds less than its limit.
@@ -258,6 +278,9 @@ impl Retention {
     }
 
     fn move_log_start(&self, log: Arc<LocalLog>, offset: Offset, cause: &'static str) -> LogStartMove {
+        if cause == SETTING {
+            self.flush_queue.uncopied.give_up_before(log.id(), offset);
+        }
         let deleted = log.bounds().log_start..offset;
         let (done, moved) = oneshot::channel();
         self.inbox.send(Control::LogStart { log: log.clone(), offset, done });
@@ -282,15 +305,19 @@ impl Retention {
     /// read, a new segment each time would cost more than the space.
     fn remove_deleted(&self, log: Arc<LocalLog>) {
         self.remove_segments(&log);
-        if expired::LogState::of(&log).is_emptied(EMPTIED_BYTES) && log.with(|view| view.active.is_some()) {
+        let removable = self.flush_queue.uncopied.removable_end(&log);
+        if expired::LogState::of(&log).is_emptied(EMPTIED_BYTES)
+            && log.with(|view| view.active.is_some() && view.flushed_end <= removable)
+        {
             self.flush_queue.leave_segment(log);
         }
     }
 
-    /// Removes the segments and the unsorted batches whose records all lie before the log start.
+    /// Removes the segments and the unsorted batches whose records all lie before the log start, unless they are held for the bucket.
     fn remove_segments(&self, log: &Arc<LocalLog>) {
+        let removable = self.flush_queue.uncopied.removable_end(log);
         let (start, is_due) =
-            log.with(|view| (view.flushed_end, view.is_postponed() && view.log_start > view.flushed_end));
+            log.with(|view| (view.flushed_end, view.is_postponed() && removable > view.flushed_end));
         if is_due {
             // This reads directories. On the flusher's thread, producers would wait for that.
             self.cleaner.writer.leave_segment(log);
@@ -299,9 +326,8 @@ impl Retention {
             }
         }
         let removed = log.with(|view| {
-            let log_start = view.log_start;
-            let is_left = view.active.is_none() && view.flushed_end <= log_start;
-            let followed = view.segments.iter().skip(1).take_while(|next| next.base() <= log_start).count();
+            let is_left = view.active.is_none() && view.flushed_end <= removable;
+            let followed = view.segments.iter().skip(1).take_while(|next| next.base() <= removable).count();
             let count = if view.is_swapping {
                 0
             } else if is_left {

@@ -5,8 +5,10 @@
 //! | `scrubber` | the thread: its rounds, its rate, and the segments |
 //! | `wal` | its check of the ring |
 //! | `sealed` | its check of sealed files and their directories |
+//! | `healing` | lets the bucket replace the damage |
 //! | `progress` | the file that lets a restart continue the round |
 
+mod healing;
 mod progress;
 mod scrubber;
 mod sealed;
@@ -31,12 +33,10 @@ use crate::{
     known_damage::{DamagedFile, DamagedRange, KnownDamage},
     log::{LocalLog, Logs},
     repair_swap::Failure,
+    uncached_file::Pace,
     wal_files::ring::Ring,
     watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
 };
-
-/// Waits until this many bytes may be read. Fails with `Interrupted` when the store stops.
-pub(crate) type Pace<'a> = &'a dyn Fn(usize) -> io::Result<()>;
 
 /// Verifies files that do not belong to the store of logs.
 pub(crate) type OtherFiles = Box<dyn Fn(Pace<'_>) -> io::Result<()> + Send + Sync>;

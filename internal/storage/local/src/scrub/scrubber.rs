@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::{LeanSort, SortedSet};
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{
     Clock, DiskFile, Log,
@@ -25,6 +25,7 @@ use crate::{
     gate::Backlog,
     known_damage::{DamagedFile, DamagedRange, WAL_FILES},
     log::{LocalLog, Logs, Readers},
+    remote::RemoteFiles,
     sealed::FileName,
     segment::{
         Segment,
@@ -58,6 +59,7 @@ pub(crate) struct Scrubber {
     pub(crate) logs: Logs,
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) readers: Arc<Readers>,
+    pub(crate) remote: Option<Arc<RemoteFiles>>,
     pub(crate) conditions: Conditions,
     pub(crate) ring: Arc<Ring>,
     pub(crate) inbox: Arc<WalInbox>,
@@ -87,6 +89,7 @@ pub(crate) struct Rounds {
 impl Scrubber {
     /// Lists the damage that the previous run knew, and the segments that the start has found missing.
     pub(crate) fn resume(self) -> Rounds {
+        *self.state.damage.sealed_to_heal.lock() = self.remote.as_ref().map(|_| SortedMap::new());
         let logs = Vec::from_iter(self.logs.lock().values().cloned());
         let saved = Progress::read(self.files.disk().as_ref(), &self.root).unwrap_or_else(|| {
             // A new data directory needs its first round only after a whole interval.
@@ -133,11 +136,12 @@ impl Scrubber {
 
     /// Replaces the outdated entries of the list of damage, and logs the new ones.
     pub(super) fn record(&self, is_outdated: &dyn Fn(&DamagedRange) -> bool, found: Vec<DamagedRange>) {
+        let unless_healed = if self.remote.is_some() { "unless the bucket heals them, " } else { "" };
         for range in self.state.damage.replace(is_outdated, found) {
             let Some(log) = self.logs.lock().get(&range.log).cloned() else { continue };
             // No condition: the engine measures `storage-damaged` from the list of damage.
             tracing::error!(
-                "{}: offsets {} to {} are damaged in {}: {}; stop the broker, and run `ottla storage repair`",
+                "{}: offsets {} to {} are damaged in {}: {}; {unless_healed}stop the broker, and run `ottla storage repair`",
                 log.name(),
                 range.offsets.start,
                 range.offsets.end.plus(-1),
@@ -162,6 +166,7 @@ impl Scrubber {
     fn examine(&self, id: LogId, base: Offset, rate: f64) -> io::Result<()> {
         let Some(log) = self.logs.lock().get(&id).cloned() else { return Ok(()) };
         let found = match segment_from(&log, base).filter(|segment| segment.base() == base) {
+            Some(segment) if segment.is_remote() => Vec::new(),
             Some(segment) => self.verify(&log, &segment, rate)?,
             None => Vec::from_iter(missing_start(&log)),
         };
@@ -242,7 +247,9 @@ impl Rounds {
     fn scrub_records(&mut self, (first, offset): (LogId, Offset), interval: Duration) -> io::Result<()> {
         let logs = self.scrubber.sorted_logs();
         // The pauses take half of the interval. The rest is for the reads themselves, and for new records.
-        let in_segments = logs.iter().map(|log| log.with(|view| view.size() - view.unflushed_bytes()));
+        let in_segments = logs.iter().map(|log| {
+            log.with(|view| view.segments.iter().filter(|it| !it.is_remote()).map(|it| it.len()).sum::<u64>())
+        });
         let bytes = in_segments.sum::<u64>() + self.scrubber.files.sealed.bytes();
         self.rate = RATE_MIN.max(2.0 * bytes as f64 / interval.as_secs_f64());
         // Sealed files come first, so that the round also meets the records that are sorted meanwhile.
@@ -310,9 +317,15 @@ impl Rounds {
     fn examine(&mut self, log: LogId, base: Offset) -> io::Result<()> {
         let (Self { scrubber, rate, .. }, number) = (&*self, base.0.cast_unsigned());
         let (examined, path) = if log == WAL_FILES {
-            (scrubber.examine_sealed(number, *rate), scrubber.files.sealed.path(FileName::Wal(number)))
+            (
+                scrubber.examine_and_heal(log, base, &|| scrubber.examine_sealed(number, *rate)),
+                scrubber.files.sealed.path(FileName::Wal(number)),
+            )
         } else {
-            (scrubber.examine(log, base, *rate), scrubber.files.path(log, base, Part::Log))
+            (
+                scrubber.examine_and_heal(log, base, &|| scrubber.examine(log, base, *rate)),
+                scrubber.files.path(log, base, Part::Log),
+            )
         };
         if !self.scrubber.note_read(&path.to_string_lossy(), examined)? {
             self.unreadable.insert((log, base));
@@ -341,9 +354,10 @@ fn segment_from(log: &LocalLog, offset: Offset) -> Option<Arc<Segment>> {
     log.with(|view| view.segments.get(view.segments.partition_point(|it| it.base() < offset)).cloned())
 }
 
-/// Whether neither retention, compaction nor a deletion has begun to remove the segment's files.
+/// Whether neither retention, eviction, compaction nor a deletion has begun to remove the segment's files.
 fn is_current(log: &LocalLog, segment: &Arc<Segment>) -> bool {
     !log.is_deleted()
+        && !segment.is_remote()
         && segment.retired_file(Part::Log).is_none()
         && segment_from(log, segment.base()).is_some_and(|current| Arc::ptr_eq(&current, segment))
 }

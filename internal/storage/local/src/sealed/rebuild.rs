@@ -21,7 +21,10 @@ use super::{
     list::has_directory,
     scan::write_listing,
 };
-use crate::causes::DISK_UNRELIABLE;
+use crate::{
+    causes::DISK_UNRELIABLE,
+    remote_access::{self, RemoteError},
+};
 
 /// No sealed file has the sequence 0, so a start removes this directory.
 const UNFINISHED: FileName = FileName::Directory(0);
@@ -77,7 +80,11 @@ impl SealedFiles {
 
     /// Rebuilds a directory because of this error, and reports that.
     pub(crate) fn replace_directory(&self, number: u64, error: &io::Error) -> io::Result<Directory> {
-        let rebuilt = self.rebuilt_directory(number)?;
+        if let Some(remote) = RemoteError::of(error) {
+            return Err(remote.clone().into());
+        }
+        // The flusher may wait for this rebuild.
+        let rebuilt = remote_access::with(false, || self.rebuilt_directory(number))?;
         if let Some(conditions) = self.conditions() {
             conditions.raise(&DISK_UNRELIABLE, Case::new(&name_of(number), error));
         }

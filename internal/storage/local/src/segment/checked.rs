@@ -34,6 +34,11 @@ impl Checked {
         (at <= end).then_some((end, next?))
     }
 
+    /// The position of the batch that begins at this offset, if a reader has stopped there.
+    pub(crate) fn position_of(&self, offset: Offset) -> Option<u64> {
+        self.ranges.iter().find(|range| range.2 == Some(offset)).map(|range| range.1)
+    }
+
     /// The first checked part of `from..to`.
     pub(crate) fn first_in(&self, from: u64, to: u64) -> Option<Range<u64>> {
         let range = self.ranges.get(self.ranges.partition_point(|range| range.1 <= from))?;

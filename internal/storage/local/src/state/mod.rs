@@ -11,6 +11,8 @@
 //! Architecture invariant: this module reads no wall clock, and knows only the ids of logs.
 
 pub(crate) mod adoption;
+pub mod catalog;
+mod catalog_tables;
 mod check;
 mod error;
 mod expiry;
@@ -48,7 +50,7 @@ use std::{
     thread::JoinHandle,
 };
 
-use ottla_lean::Erased;
+use ottla_lean::{Erased, task::block_thread_on};
 use ottla_records::LogId;
 use ottla_storage::{Clock, Damage, StateStoreError, TopicRow};
 use parking_lot::Mutex;
@@ -66,16 +68,16 @@ pub use self::{
 use self::{
     error::RequestError,
     open::{WritableDb, open_reader, open_second},
-    pages::PageScrubber,
+    pages::{CommittedPages, PageScrubber, PageVersions},
     reader::run_reader,
     repeats::Repeats,
     writer::{Job, MakeSpace, Work, Writer, run_checkpointer},
 };
 use crate::{
     faults::{FaultHandler, Faults},
-    scrub::Pace,
     space::{Purpose, Space},
     system::mapped_pages::{AwaitSpace, guard_mapped_pages},
+    uncached_file::Pace,
 };
 
 /// The state database of a data directory.
@@ -88,6 +90,7 @@ pub struct StateDb {
     repeats: Arc<Repeats>,
     /// `None` if the pages have no seals yet.
     scrubber: Option<PageScrubber>,
+    versions: Option<PageVersions>,
     /// The error that has kept this start from adding checksums.
     pub(crate) why_no_checksums: Option<String>,
 }
@@ -167,6 +170,7 @@ impl StateDb {
         file.share_ledger(&third);
         let scrubber = file.ledger.clone().map(|ledger| PageScrubber::new(path, ledger)).transpose();
         let scrubber = scrubber.map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
+        let versions = file.ledger.clone().map(|ledger| PageVersions { path: path.into(), ledger });
         let (mark, why_no_checksums) = (file.mark.clone(), file.why_no_checksums.clone());
         let faults = Faults::new(faults);
         let (jobs, queue) = mpsc::channel();
@@ -187,7 +191,7 @@ impl StateDb {
         let reader = spawn("state-reader", Box::new(move || run_reader(third, &read_queue, &beside)))?;
         let threads = Mutex::new(Some(Threads { reader, writing: [writer, checkpointer] }));
         let queues = Mutex::new(Some(Queues { writer: jobs, reader: reads }));
-        Ok(Self { queues, threads, faults, repeats: Arc::default(), scrubber, why_no_checksums })
+        Ok(Self { queues, threads, faults, repeats: Arc::default(), scrubber, versions, why_no_checksums })
     }
 
     /// Keeps the times of [repeated commits](repeats) in memory. A broker must call this before its first request, because its
@@ -257,6 +261,21 @@ impl StateDb {
         self.request(move |_| Ok(space.make_space_for_letters(bytes))).await.unwrap_or(false)
     }
 
+    pub(crate) fn page_versions(&self) -> io::Result<&PageVersions> {
+        self.versions.as_ref().ok_or_else(|| io::Error::other("its pages have no checksums yet"))
+    }
+
+    /// Calls `read` on the writer's thread, perhaps several times, and waits for the last result.
+    pub(crate) fn between_commits<T: Send + Sync + 'static>(
+        &self,
+        read: impl Fn(&CommittedPages<'_>) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let versions = self.page_versions()?.clone();
+        let done =
+            self.quietly(move |db| Ok(CommittedPages::open(db, &versions).and_then(|pages| read(&pages))));
+        block_thread_on(done).map_err(io::Error::other)?
+    }
+
     /// Sends work to the writer. Requests take effect in the order of these calls. The returned future
     /// completes when the result is durable.
     fn request<T, W>(
@@ -280,6 +299,20 @@ impl StateDb {
         W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
     {
         self.ask(|queues| &queues.writer, Purpose::Deletion, work)
+    }
+
+    /// Like [`delete`](Self::delete), for the copier's own work. Its changes cause no cut, or an idle broker would never stop cutting.
+    fn quietly<T, W>(
+        &self,
+        mut work: W,
+    ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
+    where
+        T: Send + Sync + 'static,
+        W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
+    {
+        let work: Work = Box::new(move |db| work(db).map(Erased::new));
+        let answer = self.ask_erased(|queues| &queues.writer, Purpose::Deletion, true, work);
+        async { answer.await.map(Erased::take) }
     }
 
     /// Sends work that adds data to the writer. It fails on a full disk.
@@ -316,7 +349,7 @@ impl StateDb {
         T: Send + Sync + 'static,
         W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
     {
-        let answer = self.ask_erased(of, purpose, Box::new(move |db| work(db).map(Erased::new)));
+        let answer = self.ask_erased(of, purpose, false, Box::new(move |db| work(db).map(Erased::new)));
         async { answer.await.map(Erased::take) }
     }
 
@@ -324,12 +357,13 @@ impl StateDb {
         &self,
         of: fn(&Queues) -> &Sender<Job>,
         purpose: Purpose,
+        is_quiet: bool,
         work: Work,
     ) -> impl Future<Output = Result<Erased, StateStoreError>> + Send + use<> {
         let (answer, answered) = oneshot::channel();
         if let Some(queues) = self.queues.lock().as_ref() {
             // If the thread has ended, the request is dropped, which answers it.
-            let _ = of(queues).send(Job { purpose, work, result: None, answer });
+            let _ = of(queues).send(Job { purpose, is_quiet, work, result: None, answer });
         }
         let faults = self.faults.clone();
         async move {

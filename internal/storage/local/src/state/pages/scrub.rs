@@ -19,7 +19,7 @@ use super::{
     seal::{PAGE, Seal},
 };
 use crate::{
-    arena::Piece, bad_blocks::read_around_bad_blocks, disk::RealDisk, scrub::Pace, state::beside,
+    arena::Piece, bad_blocks::read_around_bad_blocks, disk::RealDisk, state::beside, uncached_file::Pace,
     uncached_file::UncachedFile,
 };
 

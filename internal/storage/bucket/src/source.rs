@@ -1,0 +1,29 @@
+//! Lets the local store read the data objects of its bucket.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use ottla_storage_local::{
+    catalog::ObjectId,
+    remote::{ObjectSource, PendingRead, RemoteError, RemoteOptions},
+};
+
+use crate::bucket::{Bucket, BucketError, DataId};
+
+/// A consumer gets its error well before its request times out, which takes 30 s by default.
+const READ_LIMIT: Duration = Duration::from_secs(10);
+
+pub(crate) fn remote_options(bucket: &Bucket) -> RemoteOptions {
+    RemoteOptions { source: Arc::new(bucket.with_time_limit(READ_LIMIT)), memory_bytes: bucket.cache_bytes() }
+}
+
+impl ObjectSource for Bucket {
+    fn start_read(&self, ObjectId { claim, number }: ObjectId, range: Range<u64>) -> PendingRead {
+        let pending = Self::start_read(self, &DataId { claim, number }.key(), range);
+        Box::new(move || {
+            pending.wait().map_err(|error| match error {
+                BucketError::Missing(_) | BucketError::Damaged(_) => RemoteError::Damaged(error.to_string()),
+                BucketError::Unavailable(_) => RemoteError::Unavailable(error.to_string()),
+            })
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! Which threads may wait for the bucket, and the errors of files that are only there.
+//!
+//! On all other threads, a read of a remote file fails at once. So an outage cannot hold up local reads, flushing or retention.
+
+use std::{cell::Cell, io};
+
+use thiserror::Error;
+
+/// Why a remote file cannot be read. As an [`io::Error`] it has the kind `Other`, so it never passes for a loss on the disk.
+#[derive(Clone, Debug, Error)]
+pub enum RemoteError {
+    #[error("{0}")]
+    Unavailable(String),
+    /// An object is damaged or missing.
+    #[error("{0}")]
+    Damaged(String),
+    /// The calling thread must not wait for the bucket.
+    #[error("the file is only in the bucket")]
+    NotLocal,
+}
+
+impl RemoteError {
+    pub fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+
+    pub(crate) fn is_damage(error: &io::Error) -> bool {
+        matches!(Self::of(error), Some(Self::Damaged(_)))
+    }
+
+    pub(crate) fn is_outage(error: &io::Error) -> bool {
+        matches!(Self::of(error), Some(Self::Unavailable(_)))
+    }
+
+    pub(crate) fn is_not_local(error: &io::Error) -> bool {
+        matches!(Self::of(error), Some(Self::NotLocal))
+    }
+}
+
+impl From<RemoteError> for io::Error {
+    fn from(error: RemoteError) -> Self {
+        Self::other(error)
+    }
+}
+
+thread_local! {
+    static IS_ALLOWED: Cell<bool> = const { Cell::new(false) };
+    static WAS_REFUSED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work` with or without the permission to wait for the bucket.
+pub(crate) fn with<T>(is_allowed: bool, work: impl FnOnce() -> T) -> T {
+    let before = IS_ALLOWED.replace(is_allowed);
+    let result = work();
+    IS_ALLOWED.set(before);
+    result
+}
+
+pub(crate) fn is_allowed() -> bool {
+    IS_ALLOWED.get()
+}
+
+/// Fails unless this thread may wait for the bucket.
+pub(crate) fn require() -> io::Result<()> {
+    if is_allowed() {
+        return Ok(());
+    }
+    WAS_REFUSED.set(true);
+    Err(RemoteError::NotLocal.into())
+}
+
+/// Returns `None` if `work` has needed the bucket on a thread that must not wait, even if it has ignored that error.
+pub(crate) fn unless_refused<T>(work: impl FnOnce() -> T) -> Option<T> {
+    WAS_REFUSED.set(false);
+    Some(work()).filter(|_| is_allowed() || !WAS_REFUSED.get())
+}
