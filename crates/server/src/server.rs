@@ -188,10 +188,12 @@ async fn run(
             return Err(error);
         }
     }
-    let fault = tokio::select! {
-        _ = stopping => None,
-        fault = fault.wait_for(Option::is_some) => fault.ok().and_then(|it| it.clone()),
-    };
+    tokio::select! {
+        _ = stopping => {}
+        _ = fault.wait_for(Option::is_some) => {}
+    }
+    // The owner may have seen the fault first, and asked for the stop because of it.
+    let fault = fault.borrow().clone();
     match &fault {
         // No condition: the broker stops, and returns the reason.
         Some(fault) => tracing::error!("storage failed: {fault}"),
