@@ -148,9 +148,12 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     }
     let source = connect(context).await.map_err(in_source)?;
     let target = connect(&of_target).await.map_err(in_target)?;
+    let keeps_offsets = target.admin().keeps_offsets().await.map_err(in_target)?;
+    let is_one_cluster = are_one_cluster(&source.admin(), &target.admin()).await?;
     let mirror = Mirror {
-        keeps_offsets: target.admin().keeps_offsets().await.map_err(in_target)?,
-        is_one_cluster: are_one_cluster(&source.admin(), &target.admin()).await?,
+        keeps_offsets,
+        is_one_cluster,
+        writes_to_source: is_one_cluster && !(keeps_offsets && differ_in_directory(&source, &target).await),
         source,
         target,
         selection,
@@ -182,6 +185,17 @@ async fn connect(side: &Context) -> Result<Kafka> {
         Exit::Usage => failure,
         _ => failure.hint(format!("`ottla doctor{}` looks for the cause.", side.cluster_flags)),
     })
+}
+
+/// Whether both are single brokers with different data directories. A restored backup has all ids of its original.
+async fn differ_in_directory(source: &Kafka, target: &Kafka) -> bool {
+    let directory = async |admin: Admin| {
+        let brokers = admin.describe_cluster().await.ok()?.brokers;
+        let [broker] = &brokers[..] else { return None };
+        let (_, directories) = admin.describe_log_dirs([broker.id]).await.ok()?.pop()?;
+        Some(directories.ok()?.pop().filter(|it| it.error.is_none())?.path)
+    };
+    directory(source.admin()).await.zip(directory(target.admin()).await).is_some_and(|(from, to)| from != to)
 }
 
 /// Neither ids nor addresses are enough: many clusters have the id of a tutorial, and one cluster can have several listeners.

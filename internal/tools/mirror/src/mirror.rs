@@ -16,8 +16,10 @@ pub(crate) struct Mirror {
     pub(crate) target: Kafka,
     /// Whether the target is Ottla.
     pub(crate) keeps_offsets: bool,
-    /// Whether source and target are the same cluster.
+    /// Whether source and target are the same cluster, or a broker and its restored backup.
     pub(crate) is_one_cluster: bool,
+    /// Whether the records for the target would appear in the source.
+    pub(crate) writes_to_source: bool,
     pub(crate) selection: Selection,
     pub(crate) notes: Notes,
     /// The time limit of one call.

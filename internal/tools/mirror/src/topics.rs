@@ -77,7 +77,7 @@ async fn select(mirror: &Mirror) -> Result<SortedMap<String, String>> {
         let Some(target) = mirror.selection.target_of(&topic.name).filter(|_| !topic.is_internal) else {
             continue;
         };
-        if mirror.is_one_cluster && mirror.selection.target_of(&target).is_some() {
+        if mirror.writes_to_source && mirror.selection.target_of(&target).is_some() {
             return Err(Failure::usage(format!(
                 "source and target are one cluster, so the mirror would copy its own topic {target}"
             ))
