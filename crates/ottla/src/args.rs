@@ -11,7 +11,8 @@ use clap::{
     FromArgMatches, Parser, Subcommand,
     builder::{PathBufValueParser, TypedValueParser},
 };
-use ottla_cli::home;
+use ottla_cli::{home, position::Position};
+use ottla_records::TimestampMs;
 use ottla_server::config::Flags;
 
 /// Event streaming that speaks the Kafka protocol, in one small binary.
@@ -84,9 +85,16 @@ pub struct ServeArgs {
     /// Join a cluster, whose database this is: postgres://USER:PASSWORD@HOST/DATABASE. The broker then needs no disk
     #[arg(long, value_name = "URL", conflicts_with = "data")]
     pub cluster: Option<String>,
-    /// The cluster's bucket: s3://BUCKET/PREFIX, gs://… or az://…. Without one, the database keeps the records
+    /// Keep a continuous backup in s3://BUCKET/PREFIX, gs://…, az://… or file:///FOLDER. With --cluster: the bucket for the
+    /// records, which the database keeps otherwise
     #[arg(long, value_name = "URL")]
     pub bucket: Option<String>,
+    /// If the data directory is empty, restore it from the bucket. Any other broker that uses the bucket then stops
+    #[arg(long)]
+    pub restore: bool,
+    /// With --restore: go back to a time such as 2026-03-01T12:00:00Z, or by an age such as 15m [default: the newest copy]
+    #[arg(long, value_name = "TIME", requires = "restore", value_parser = moment)]
+    pub at: Option<TimestampMs>,
     /// Id of this broker. Each broker of a cluster needs its own [default: 0]
     #[arg(long, value_name = "ID")]
     pub node_id: Option<String>,
@@ -115,7 +123,7 @@ pub struct ServeArgs {
 }
 
 /// The flags that do not go with `--temporary`. Those that require it name them too, because clap drops a requirement that conflicts.
-const NOT_TEMPORARY: [&str; 4] = ["data", "cluster", "bucket", "show_config"];
+const NOT_TEMPORARY: [&str; 6] = ["data", "cluster", "bucket", "restore", "at", "show_config"];
 /// The value of `--mqtt` without an address. No argument can contain it.
 const NO_ADDRESS: &str = "\0";
 
@@ -145,11 +153,15 @@ impl From<ServeArgs> for Flags {
             node_id,
             zone,
             mut set,
+            restore,
+            at,
             insecure,
             temporary,
             ..
         } = args;
         set.extend(insecure.then(|| "secured.data=open".into()));
+        set.extend(restore.then(|| "bucket.restore=true".into()));
+        set.extend(at.map(|time| format!("bucket.restore.at={}", time.0)));
         let (mqtt_default, registry_default) =
             if temporary { ("127.0.0.1:0", "auto") } else { ("127.0.0.1:1883", "127.0.0.1:8081") };
         let mqtt =
@@ -249,14 +261,19 @@ pub enum StorageCommand {
     },
     /// Make a new data directory from a backup, a copy or a snapshot, and check it.
     Restore {
-        /// The backup. It stays as it is
-        #[arg(value_name = "DIR")]
+        /// The backup, or the bucket of a continuous backup. It stays as it is
+        #[arg(value_name = "DIR|URL")]
         source: PathBuf,
+        /// With a bucket: go back to a time such as 2026-03-01T12:00:00Z, or by an age such as 15m [default: the newest copy]
+        #[arg(long, value_name = "TIME", value_parser = moment)]
+        at: Option<TimestampMs>,
         /// The new data directory, missing or empty
         #[arg(long, value_name = "DIR", default_value = "ottla-data")]
         data: PathBuf,
     },
     /// Check all files of a data directory and report any damage. No broker may be using it.
+    ///
+    /// With the URL of a bucket instead, check the continuous backup there. Its broker may be running.
     Check {
         #[command(flatten)]
         dir: DataDir,
@@ -268,6 +285,19 @@ pub enum StorageCommand {
         /// Repair without asking
         #[arg(long)]
         yes: bool,
+    },
+    /// Make a stopped broker's data directory forget its bucket. The bucket stays as it is.
+    LeaveBucket {
+        #[command(flatten)]
+        dir: DataDir,
+        /// Give up the records that are only in the bucket
+        #[arg(long)]
+        lose_remote: bool,
+    },
+    /// Let a moved or copied data directory continue with the bucket of its original.
+    KeepBucket {
+        #[command(flatten)]
+        dir: DataDir,
     },
     /// Copy topics, settings and committed offsets from the files of a stopped Apache Kafka.
     Import {
@@ -319,6 +349,15 @@ pub struct DataDir {
 impl DataDir {
     pub fn path(&self) -> &Path {
         self.dir.as_deref().or(self.data.as_deref()).unwrap_or(Path::new(""))
+    }
+}
+
+fn moment(text: &str) -> Result<TimestampMs, &'static str> {
+    match text.parse() {
+        Ok(Position::Time(time)) => Ok(TimestampMs(time)),
+        _ => {
+            Err("write a time such as 2026-03-01T12:00:00Z, which is local without Z, or an age such as 15m")
+        }
     }
 }
 
@@ -435,6 +474,9 @@ mod tests {
             ("ottla serv", ErrorKind::InvalidSubcommand, 2),
             ("ottla serve --lisen a:1", ErrorKind::UnknownArgument, 2),
             ("ottla serve --memory", ErrorKind::InvalidValue, 2),
+            ("ottla serve --at 15m", ErrorKind::MissingRequiredArgument, 2),
+            ("ottla serve --restore --at 15", ErrorKind::ValueValidation, 2),
+            ("ottla serve --temporary --restore", ErrorKind::ArgumentConflict, 2),
             ("ottla serve --faults", ErrorKind::MissingRequiredArgument, 2),
             ("ottla serve --brokers 3", ErrorKind::MissingRequiredArgument, 2),
             ("ottla serve --temporary --data d", ErrorKind::ArgumentConflict, 2),

@@ -4,12 +4,13 @@
 //! crates that start tasks or read much data return boxed futures. `docs/internals/build.md` has the details.
 //!
 //! Modules:
-//! - `args` has the flags. `serve`, `temporary`, `init`, `storage`, `repair`, `cluster`, `user`, `gateway` and `health` are
+//! - `args` has the flags. `serve`, `temporary`, `init`, `storage`, `bucket`, `repair`, `cluster`, `user`, `gateway` and `health` are
 //!   commands.
 //! - `service` handles signals and systemd. `log` and `output` write the log, and `start_output` the lines of a start.
 //! - `glibc` and `program_pages` keep the process small.
 
 mod args;
+mod bucket;
 mod causes;
 mod cluster;
 mod debug;

@@ -11,6 +11,7 @@ use std::{
     path::Path,
 };
 
+use ottla_storage_bucket::claims::BUCKET_FILE;
 use ottla_storage_local::{
     STATE_FILE,
     formats::{
@@ -30,7 +31,7 @@ use rustix::{
 
 /// Ottla's own entries in a data directory: its folders, its files, and how further names begin. Other files there keep their owner.
 const FOLDERS: [&str; 3] = ["checkpoint", "wal", "logs"];
-const FILES: [&str; 4] = [LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE];
+const FILES: [&str; 5] = [BUCKET_FILE, LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE];
 const PREFIXES: [&str; 5] = [ACCESS_FILE, STATE_FILE, TOPIC_LIST, "before-repair-", "repair."];
 
 /// Does nothing unless this process is root's, and the directory is another user's data directory, which no broker uses. Prints what it has done, or a warning.

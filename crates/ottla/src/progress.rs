@@ -1,6 +1,7 @@
 //! Shows on standard error how far a command on a data directory has come.
 
 use std::{
+    fmt::Display,
     fs,
     io::{self, IsTerminal, Write},
     path::Path,
@@ -31,6 +32,11 @@ pub fn show_copy<T>(source: &Path, target: &Path, work: impl FnOnce() -> T) -> T
     print_during(&|checked| copy_line(source, target, checked), work)
 }
 
+/// The same for `work` that describes its present step itself.
+pub fn show_steps<T>(step: &(dyn Display + Sync), work: impl FnOnce() -> T) -> T {
+    print_during(&|_| step.to_string(), work)
+}
+
 /// `line` gets the number of bytes that `work` has checked or converted.
 fn print_during<T>(line: &(dyn Fn(u64) -> String + Sync), work: impl FnOnce() -> T) -> T {
     let interval = if io::stderr().is_terminal() { TERMINAL_INTERVAL } else { LOG_INTERVAL };
@@ -40,7 +46,10 @@ fn print_during<T>(line: &(dyn Fn(u64) -> String + Sync), work: impl FnOnce() ->
         // Without its thread, the command only shows no progress.
         let _ = thread::Builder::new().spawn_scoped(scope, move || {
             while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                let _ = writeln!(io::stderr(), "{}", line(SEGMENT_BYTES_DONE.get() - before));
+                let line = line(SEGMENT_BYTES_DONE.get() - before);
+                if !line.is_empty() {
+                    let _ = writeln!(io::stderr(), "{line}");
+                }
             }
         });
         let _running = running;

@@ -71,6 +71,9 @@ pub fn print(server: &Description, broker: &Broker) {
             };
             say!("  data         {}", config.data.display());
             say!("  durability   {} ({way})", config.settings.durability);
+            if let Some(url) = &config.settings.bucket.url {
+                say!("  backup       {url} (every {:?})", config.settings.bucket.interval);
+            }
         }
         Kept::InCluster { database } => {
             let brokers = broker.ownership().view().nodes.len();

@@ -6,8 +6,14 @@ use std::{
     process::ExitCode,
 };
 
+use ottla_records::TimestampMs;
+use ottla_server::{Error, config};
 use ottla_storage::{Clock, SystemClock, SystemRandom};
-use ottla_storage_local::formats::backup_marks::is_incomplete;
+use ottla_storage_bucket::{
+    OpenError,
+    claims::{self, ClaimError},
+};
+use ottla_storage_local::{RealDisk, formats::backup_marks::is_incomplete};
 use ottla_storage_tools::{
     BackupError, backup,
     inspect::{self, Impact, InspectError},
@@ -17,7 +23,7 @@ use ottla_transfer::{Job, Summary, TransferError, export, import};
 
 use crate::{
     args::{StorageCommand, TransferArgs},
-    owner, progress,
+    bucket, owner, progress,
     repair::{Outcome, repair},
 };
 
@@ -39,10 +45,22 @@ const SAVE_THE_REST: &str = "If you have no other backup, copy this one with `cp
 pub fn run(command: &StorageCommand) -> ExitCode {
     let done = match command {
         StorageCommand::Dump { path } => dump(path),
+        StorageCommand::Check { dir } if let Some(url) = bucket::url(dir.path()) => {
+            return check_bucket(&url).unwrap_or_else(report);
+        }
         StorageCommand::Check { dir } => check(dir.path(), |_| true).map(verdict),
         StorageCommand::Backup { target, data } => return back_up(data, target),
-        StorageCommand::Restore { source, data } => return run_restore(source, data),
+        StorageCommand::Restore { source, data, at } if let Some(url) = bucket::url(source) => {
+            return restore_bucket(&url, data, *at).unwrap_or_else(report);
+        }
+        StorageCommand::Restore { at: Some(_), .. } => {
+            eprintln!("ottla: --at needs the URL of a continuous backup, such as file:///FOLDER");
+            return ExitCode::from(config::EXIT_CODE);
+        }
+        StorageCommand::Restore { source, data, at: None } => return run_restore(source, data),
         StorageCommand::Repair { dir, yes } => return run_repair(dir.path(), *yes),
+        StorageCommand::LeaveBucket { dir, lose_remote } => return leave_bucket(dir.path(), *lose_remote),
+        StorageCommand::KeepBucket { dir } => return keep_bucket(dir.path()),
         StorageCommand::Import { sources, shared, accept_loss } => {
             return transfer(shared, "imported", &|job| {
                 let imported = progress::show("importing", sources, || import(job, sources, *accept_loss));
@@ -117,20 +135,7 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
                     "      This pauses the retention of all topics. Raise it before you start without these flags"
                 );
             }
-            say!(
-                "note: restart the producers that use transactions or schemas. Open transactions are aborted,"
-            );
-            say!("      and schemas that are newer than the backup must be registered again");
-            say!(
-                "note: groups, schedules and MQTT's sessions deliver again what they have delivered since the backup"
-            );
-            let checked = check(data, Impact::needs_repair);
-            if matches!(checked, Ok(false)) {
-                eprintln!(
-                    "ottla: the backup is damaged. Restore another one, or run `ottla storage repair {to}`, which keeps what is intact"
-                );
-            }
-            return exit_code(checked.map(verdict));
+            return finish_restore(data);
         }
         Err(BackupError::NoDataDirectory { .. })
             if source.join("logs").is_dir() && !is_incomplete(source) =>
@@ -152,6 +157,55 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
     };
     eprintln!("ottla: {error}");
     ExitCode::from(UNUSABLE)
+}
+
+fn restore_bucket(url: &str, data: &Path, at: Option<TimestampMs>) -> Result<ExitCode, Error> {
+    let restored = bucket::restore(url, data, at)?;
+    say!("restored {url} to {}: {restored}", data.display());
+    owner::hand_over(data);
+    restored.lost.iter().for_each(|loss| say!("problem: {loss}"));
+    say!("note: this copy is independent. Start its broker without --bucket, or with another bucket");
+    if restored.is_retention_paused {
+        say!(
+            "note: users and passwords are those of that moment, and retention is paused. To resume it, run"
+        );
+        say!("      ottla config unset --all-brokers log.retention.paused");
+    } else {
+        say!(
+            "note: the broker deletes expired records. To keep them, start it with --set log.retention.paused=true"
+        );
+    }
+    let code = finish_restore(data);
+    Ok(if restored.lost.is_empty() { code } else { ExitCode::from(DAMAGED) })
+}
+
+/// Prints the advice for clients, and checks the new directory.
+fn finish_restore(data: &Path) -> ExitCode {
+    let to = data.display();
+    say!("note: restart the producers that use transactions or schemas. Open transactions are aborted,");
+    say!("      and schemas that are newer than the backup must be registered again");
+    say!(
+        "note: groups, schedules and MQTT's sessions deliver again what they have delivered since the backup"
+    );
+    let checked = check(data, Impact::needs_repair);
+    if matches!(checked, Ok(false)) {
+        eprintln!(
+            "ottla: the backup is damaged. Restore another one, or run `ottla storage repair {to}`, which keeps what is intact"
+        );
+    }
+    exit_code(checked.map(verdict))
+}
+
+fn check_bucket(url: &str) -> Result<ExitCode, Error> {
+    let checked = bucket::check(url, &mut |problem| say!("problem: {problem}"))?;
+    say!("{checked}");
+    Ok(verdict(checked.problems == 0))
+}
+
+fn report(error: Error) -> ExitCode {
+    eprintln!("ottla: {error}");
+    let is_damage = matches!(&error, Error::Bucket(OpenError::Restore(it)) if it.is_damage());
+    ExitCode::from(if is_damage { DAMAGED } else { error.exit_code() })
 }
 
 fn transfer(
@@ -192,6 +246,30 @@ fn run_repair(data: &Path, is_confirmed: bool) -> ExitCode {
             ExitCode::from(UNUSABLE)
         }
     }
+}
+
+fn leave_bucket(data: &Path, may_lose_remote: bool) -> ExitCode {
+    let left = claims::leave(&RealDisk::new(false), data, may_lose_remote).map(|has_lost_files| {
+        say!("{} has no bucket now. Start it without --bucket, or with an empty bucket", data.display());
+        if has_lost_files {
+            say!("note: first run `ottla storage repair {}`, which lists the lost records", data.display());
+        }
+    });
+    end_bucket_command(data, left)
+}
+
+fn keep_bucket(data: &Path) -> ExitCode {
+    let kept = claims::keep(&RealDisk::new(false), data).map(|url| {
+        say!("{} may continue the copy in {url}. Its start stops any broker on the original", data.display());
+    });
+    end_bucket_command(data, kept)
+}
+
+fn end_bucket_command(data: &Path, done: Result<(), ClaimError>) -> ExitCode {
+    owner::hand_over(data);
+    let Err(error) = done else { return ExitCode::SUCCESS };
+    eprintln!("ottla: {error}");
+    ExitCode::from(UNUSABLE)
 }
 
 fn dump(path: &Path) -> Result<ExitCode, InspectError> {

@@ -27,6 +27,13 @@ impl Builder {
         self
     }
 
+    /// Keeps a continuous backup of the data directory in a bucket or a folder: `s3://BUCKET/PREFIX`, `gs://…`, `az://…` or
+    /// `file:///FOLDER`. The setting `bucket.restore` restores an empty directory from it.
+    pub fn bucket(mut self, url: impl Display) -> Self {
+        self.flags.bucket = Some(url.to_string());
+        self
+    }
+
     /// Joins a cluster, instead of using a data directory. The URLs are `postgres://…` and `s3://BUCKET/PREFIX`. Credentials
     /// come from `PGPASSWORD` and the variables of AWS.
     ///

@@ -1,6 +1,26 @@
-//! The faults of a server's listeners.
+//! The faults of a server's listeners and of its configuration.
 
 use ottla_storage::conditions::{Cause, Severity};
+
+pub(crate) static BACKUP_OFF: Cause = Cause {
+    code: "backup-off",
+    severity: Severity::Problem,
+    what: "The data directory has a continuous backup, but the broker was started without its bucket.",
+    why: "The broker copies nothing, so a lost disk would lose all new changes.",
+    fix: "Restart it with --bucket URL. To end the backup on purpose, stop it and run `ottla storage leave-bucket`.",
+    command: None,
+    ends_after: None,
+};
+
+pub(crate) static BACKUP_ON_SAME_DISK: Cause = Cause {
+    code: "backup-on-same-disk",
+    severity: Severity::Warning,
+    what: "The folder of the continuous backup is on the file system of the data directory.",
+    why: "A failure of that disk would lose the data and its copy.",
+    fix: "Check that the other disk is mounted. Stop the broker, and move the folder's contents to that disk.",
+    command: None,
+    ends_after: None,
+};
 
 pub(crate) static CERTIFICATE_NOT_RELOADED: Cause = Cause {
     code: "certificate-not-reloaded",

@@ -6,23 +6,21 @@ use ottla_lean::task::spawn_on;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{
-    ClusterStorage, Environment, JoinError, Options, Postgres, S3Options,
-    meta::Database,
-    objects::{IncarnationId, Objects},
-    open_bucket,
+    ClusterStorage, Environment, JoinError, Options, Postgres, meta::Database, objects::IncarnationId,
 };
 use ottla_storage_sim::SimHost;
 use tokio::runtime::Handle;
 
-pub use crate::config::cluster::DATABASE;
 use crate::{
     Error, cluster_address,
     config::{Config, ConfigError, cluster::database_url},
     listener_security::Secured,
 };
+pub use crate::{
+    bucket::objects as bucket,
+    config::cluster::{BUCKET, DATABASE},
+};
 
-/// The setting with the bucket's URL.
-pub const BUCKET: &str = "cluster.bucket";
 const NODE_ID: &str = "node.id";
 /// The largest segment in the database. Commits wait while Postgres writes one to its log.
 const SEGMENT_BYTES_WITHOUT_BUCKET: usize = 8 << 20;
@@ -34,7 +32,7 @@ const SEGMENT_BYTES_WITHOUT_BUCKET: usize = 8 << 20;
 pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
     match (database_url(&config.settings), &config.settings.cluster.bucket) {
         (None, Some(_)) => {
-            Err(config.fault("", BUCKET, "a cluster also needs a database: add --cluster postgres://…"))
+            Err(config.fault("", BUCKET, "a cluster also needs a database: add --cluster postgres://…. For the continuous backup of a single broker, set bucket.url instead"))
         }
         (database, _) => Ok(database.is_some()),
     }
@@ -48,17 +46,6 @@ pub fn database(config: &Config, node_id: Option<i32>) -> Result<Postgres, Confi
         None => Postgres::read_only(&url, password.as_deref()),
     };
     database.map_err(|error| config.fault("", DATABASE, error))
-}
-
-/// The bucket, if the cluster has one. Variables give its server and credentials.
-pub fn bucket(config: &Config) -> Result<Option<Arc<dyn Objects>>, ConfigError> {
-    let settings = &config.settings.cluster;
-    let Some(url) = settings.bucket.clone() else { return Ok(None) };
-    let texts = env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let options =
-        S3Options { url, variables: texts.collect(), uses_instance_role: settings.uses_instance_role };
-    open_bucket(&options).map(Some).map_err(|error| config.fault("", BUCKET, error))
 }
 
 /// This broker as the others describe it to clients. They cannot see which address a client has dialled.

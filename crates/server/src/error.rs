@@ -7,6 +7,9 @@ use std::{
 };
 
 use ottla_engine::{SecurityError, StartError, groups::GroupError};
+use ottla_storage_bucket::{
+    BucketError, OpenError, claims::ClaimError, cuts::ChainError, restore::RestoreError,
+};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_local::{LocalStorageError, RealDisk};
 
@@ -14,6 +17,8 @@ use crate::{
     config::{self, ConfigError},
     declared_topics::NotCreated,
 };
+
+const BUCKET_ADVICE: &str = "; check --bucket, the credentials, and an endpoint such as AWS_ENDPOINT_URL";
 
 /// The reasons why a server does not start, or stops by itself.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +70,9 @@ pub enum Error {
         dir.display()
     )]
     NoInodes { dir: PathBuf, error: Box<Error> },
+    /// A single broker cannot use its bucket, or cannot restore from it.
+    #[error("{0}{advice}", advice = bucket_advice(.0))]
+    Bucket(OpenError),
     /// The broker cannot join its cluster.
     #[error("{0}{advice}", advice = join_advice(.0))]
     Join(#[from] JoinError),
@@ -116,6 +124,7 @@ impl Error {
             Self::Listen(_, error) | Self::ListenMqtt(_, error) | Self::ListenRegistry(_, error) => {
                 error.kind() != io::ErrorKind::PermissionDenied
             }
+            Self::Bucket(error) => is_outage(error),
             Self::Join(error) => may_pass(error),
             Self::Start(StartError::Setting(..)) | Self::Mqtt(ottla_mqtt::StartError::Unreadable(_)) => false,
             // The database can go away again after the broker has joined.
@@ -135,6 +144,7 @@ impl Error {
             | Self::TemporaryDirectory { .. }
             | Self::Open(_)
             | Self::NoInodes { .. }
+            | Self::Bucket(_)
             | Self::Join(_)
             | Self::Start(_)
             | Self::Declared(_)
@@ -144,6 +154,35 @@ impl Error {
             Self::Fault(_) | Self::Expelled(_) => 5,
             Self::System(_) | Self::Stalled(_) => 1,
         }
+    }
+}
+
+impl From<OpenError> for Error {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Local(error) => Self::Open(error),
+            OpenError::Thread(error) => Self::System(error),
+            OpenError::Restore(RestoreError::Refused(advice)) => Self::SecuredData(advice),
+            error => Self::Bucket(error),
+        }
+    }
+}
+
+fn bucket_advice(error: &OpenError) -> &'static str {
+    // The errors of a folder are those of a path, and need no credentials.
+    if is_outage(error) && !error.to_string().contains("bucket: /") { BUCKET_ADVICE } else { "" }
+}
+
+/// Whether the bucket has not answered, or has refused a request.
+fn is_outage(error: &OpenError) -> bool {
+    match error {
+        OpenError::Claim(ClaimError::Bucket(cause))
+        | OpenError::Restore(
+            RestoreError::Bucket(cause)
+            | RestoreError::Chain(ChainError::Bucket(cause))
+            | RestoreError::Claim(ClaimError::Bucket(cause)),
+        ) => matches!(cause, BucketError::Unavailable(_)),
+        _ => false,
     }
 }
 
@@ -178,7 +217,7 @@ fn join_advice(error: &JoinError) -> &'static str {
         JoinError::Database(_) => {
             "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
         }
-        JoinError::Bucket(_) => "; check --bucket, the credentials, and an endpoint such as AWS_ENDPOINT_URL",
+        JoinError::Bucket(_) => BUCKET_ADVICE,
         _ => "",
     }
 }

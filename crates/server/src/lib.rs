@@ -38,7 +38,7 @@
 // Modules:
 // - A start goes through `builder` and `server`. `running` has the order of a start and of a shutdown.
 // - `config` reads files, flags and variables, and fits the budget into the host's limits.
-// - `storage`, `cluster`, `listen`, `http` and `mqtt` each start one part. `temporary` runs brokers for tests.
+// - `storage`, `bucket`, `cluster`, `listen`, `http` and `mqtt` each start one part. `temporary` runs brokers for tests.
 // - `listener_security`, `certificates`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
 //   start.
 
@@ -47,6 +47,8 @@
 mod admin;
 #[doc(hidden)]
 pub mod authority;
+#[doc(hidden)]
+pub mod bucket;
 mod builder;
 mod causes;
 mod certificates;

@@ -94,7 +94,7 @@ impl Running {
         let authenticates = open.len() < kafka.len() + mqtt.len();
         let wanted = match parts.storage {
             Some(given) => Wanted::Given(given),
-            None => Wanted::of(&config, &kafka, parts.host)?,
+            None => Wanted::of(&config, &kafka, authenticates, parts.host)?,
         };
 
         // HTTP answers probes while the storage recovers.

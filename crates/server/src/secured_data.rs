@@ -41,17 +41,13 @@ pub(crate) async fn admit(
     authenticates: bool,
 ) -> Result<Option<AccessMark>, Error> {
     let stored = store.access_mark().await.map_err(StartError::from)?;
-    let choice = config.settings.given(SETTING).map(ToString::to_string).unwrap_or_default();
+    approval(config, authenticates)(stored.as_ref()).map_err(Error::SecuredData)?;
+    let choice = choice(config);
     let wanted = match &stored {
         // Releases up to 0.3.0 allowed open starts on their secured data, and scripts may rely on that.
         None if authenticates && choice != "protect" && has_rules(store).await? => return Ok(None),
         _ if authenticates => AccessMark::Secured { config: config_file(config).unwrap_or_default() },
         _ if choice == "forget" => AccessMark::Open,
-        Some(AccessMark::Secured { config: file })
-            if choice != "open" && is_open(&config.settings, authenticates) =>
-        {
-            return Err(Error::SecuredData(advice(config, file)));
-        }
         _ => return Ok(stored),
     };
     if stored.as_ref() != Some(&wanted) {
@@ -64,6 +60,23 @@ pub(crate) async fn admit(
         }
     }
     Ok(Some(wanted))
+}
+
+/// Decides whether this start may serve data with a mark. The error is the text of [`Error::SecuredData`].
+pub(crate) fn approval(
+    config: &Config,
+    authenticates: bool,
+) -> impl Fn(Option<&AccessMark>) -> Result<(), String> + use<> {
+    let refuses = is_open(&config.settings, authenticates) && !matches!(&*choice(config), "open" | "forget");
+    let present = config_file(config);
+    move |mark| match mark {
+        Some(AccessMark::Secured { config: earlier }) if refuses => Err(advice(present.as_deref(), earlier)),
+        _ => Ok(()),
+    }
+}
+
+fn choice(config: &Config) -> String {
+    config.settings.given(SETTING).map(ToString::to_string).unwrap_or_default()
 }
 
 /// Whether the data has users or permissions.
@@ -80,12 +93,9 @@ fn config_file(config: &Config) -> Option<String> {
     })
 }
 
-/// Says how to start with authentication. `earlier` is the file that has secured the data.
-fn advice(config: &Config, earlier: &str) -> String {
-    if earlier.is_empty()
-        || earlier.contains(char::is_control)
-        || config_file(config).as_deref() == Some(earlier)
-    {
+/// Says how to start with authentication. `earlier` is the file that has secured the data, and `present` that of this start.
+fn advice(present: Option<&str>, earlier: &str) -> String {
+    if earlier.is_empty() || earlier.contains(char::is_control) || present == Some(earlier) {
         "Give the broker its secured listener again, such as --listen SASL_SSL://HOST:PORT".into()
     } else {
         format!("Start it with its configuration: `ottla serve --config {}`", quoted(earlier))

@@ -5,15 +5,18 @@ use std::{fs, net::SocketAddr, num::NonZeroUsize, sync::Arc};
 use ottla_engine::settings::Durability;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Node, Random, Storage};
+use ottla_storage_bucket::Bucket;
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_storage_sim::SimHost;
 
-use crate::{Error, Secured, cluster, config::Config};
+use crate::{Error, Secured, bucket, cluster, config::Config};
 
 /// The maximum number of segment files to keep open, even if the system allows more.
 const OPEN_FILES_MAX: usize = 16_384;
 /// File descriptors for the connections to the bucket and the database.
 const CLUSTER_FILES: usize = 256;
+/// File descriptors for the connections to a single broker's bucket.
+const BUCKET_FILES: usize = 64;
 
 /// Where the broker keeps its data.
 #[derive(Debug)]
@@ -35,7 +38,7 @@ pub enum Kept {
 
 /// The storage that a server is about to open.
 pub(crate) enum Wanted {
-    Directory,
+    Directory { bucket: Option<Bucket>, authenticates: bool },
     Cluster(Node),
     ClusterInMemory(Node, SimHost),
     Given(Box<dyn Storage>),
@@ -55,6 +58,7 @@ impl Wanted {
     pub(crate) fn of(
         config: &Config,
         listeners: &[(SocketAddr, Secured)],
+        authenticates: bool,
         host: Option<SimHost>,
     ) -> Result<Self, Error> {
         Ok(if let Some(host) = host {
@@ -62,7 +66,7 @@ impl Wanted {
         } else if cluster::is_configured(config)? {
             Self::Cluster(cluster::node(config, listeners)?)
         } else {
-            Self::Directory
+            Self::Directory { bucket: bucket::connect(config)?, authenticates }
         })
     }
 
@@ -89,21 +93,27 @@ impl Wanted {
                 let kept = Kept::InCluster { database: "memory".into() };
                 Opened { storage: Box::new(storage), kept, files: 0, thread: None }
             }
-            Self::Directory => {
+            Self::Directory { bucket, authenticates } => {
                 let unusable =
                     |error| Error::Data { dir: config.data.clone(), error }.in_directory(&config.data);
                 let disk = fs::create_dir_all(&config.data)
                     .and_then(|()| RealDisk::probe(&config.data))
                     .map_err(unusable)?;
                 let (is_direct, options) = (disk.is_direct(), options(config, files));
-                let storage = LocalStorage::open(
-                    Environment { disk: Arc::new(disk), clock, random, faults },
-                    &config.data,
-                    &options,
-                )
-                .map_err(|error| Error::Open(error).in_directory(&config.data))?;
+                let files = options.max_open_files.get()
+                    + bucket.as_ref().map_or(0, |_| BUCKET_FILES.min(files / 16));
+                let disk = Arc::new(disk);
+                let environment = Environment { disk: disk.clone(), clock, random, faults };
+                let opened = match bucket {
+                    Some(bucket) => bucket::open(config, bucket, authenticates, environment, &options),
+                    None => LocalStorage::open(environment, &config.data, &options).map_err(Error::Open),
+                };
+                let storage = opened.map_err(|error| error.in_directory(&config.data))?;
+                if let Some(conditions) = storage.conditions() {
+                    bucket::report_risks(config, &*disk, &conditions);
+                }
                 let kept = Kept::OnDisk { is_direct, replayed: storage.logs().replayed() };
-                Opened { storage: Box::new(storage), kept, files: options.max_open_files.get(), thread: None }
+                Opened { storage: Box::new(storage), kept, files, thread: None }
             }
         })
     }

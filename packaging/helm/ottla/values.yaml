@@ -30,6 +30,16 @@ volume:
   # Your own PersistentVolumeClaim, instead of a new one.
   existingClaim: ""
 
+# The bucket for the continuous backup of a single broker. The values mean the same as those of cluster.bucket.
+backup:
+  url: ""
+  endpoint: ""
+  region: ""
+  account: ""
+  googleKeySecret: { name: "", key: key.json }
+  variablesSecret: { name: "" }
+  instanceRole: false
+
 cluster:
   enabled: false
   brokers: 3

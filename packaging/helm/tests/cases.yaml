@@ -48,7 +48,7 @@ postgres:
     cluster: { enabled: true, brokers: 2, database: &database { urlSecret: { name: postgres } } }
     adminPasswordSecret: { name: admin }
     # Helm removes a value that the user leaves empty.
-    <<: { settings: null, secretSettings: null, topics: null, env: null, podLabels: null, podAnnotations: null, affinity: null, mountedSecrets: null }
+    <<: { backup: null, settings: null, secretSettings: null, topics: null, env: null, podLabels: null, podAnnotations: null, affinity: null, mountedSecrets: null }
   settings: { node.id: 1, broker.rack: zone-b, http.security: password }
   variables: { OTTLA_SET_CLUSTER_DATABASE: "postgres://ottla@127.0.0.1/ottla", OTTLA_SET_CLUSTER_BUCKET: null }
 google:
@@ -63,6 +63,12 @@ azure:
     serviceAccount: { annotations: { azure.workload.identity/client-id: "1" } }
   settings: { cluster.bucket: "az://events/a" }
   variables: { AZURE_STORAGE_ACCOUNT: shop, AZURE_STORAGE_ENDPOINT: "http://127.0.0.1:1" }
+backup:
+  values:
+    backup: { url: "gs://backups/a", googleKeySecret: { name: google } }
+    settings: { bucket.restore: true }
+  settings: { bucket.url: "gs://backups/a", bucket.restore: true, cluster.bucket: null }
+  variables: { GOOGLE_APPLICATION_CREDENTIALS: /secrets/google/key.json }
 proxy:
   values: { cluster: { enabled: true, database: *database }, mqtt: { enabled: true } }
   settings: { mqtt.listen: "PLAINTEXT://:1883" }

@@ -12,6 +12,8 @@ exactly one of: { cluster: { enabled: true } }
 has a password: { cluster: { enabled: true, database: { url: "postgres://a:b@db/c" } } }
 uses no volume: { cluster: &cluster { enabled: true, database: { url: "postgres://a@db:5432/c" } }, volume: { existingClaim: a } }
 cluster.bucket.url is missing: { cluster: { <<: *cluster, bucket: { variablesSecret: { name: a } } } }
+backup is for a single broker: { cluster: *cluster, backup: { url: "s3://a" } }
+backup.url is missing: { backup: { variablesSecret: { name: a } } }
 region needs: { cluster: { <<: *cluster, bucket: { url: "gs://a", region: b } } }
 needs cluster.bucket.account: { cluster: { <<: *cluster, bucket: { url: "az://a" } } }
 external.host needs {id}: { cluster: *cluster, external: { host: a } }

@@ -21,7 +21,7 @@ fn an_incomplete_configuration_is_refused_before_any_connection() {
     let (database, bucket) = ("--cluster=postgres://me:secret@127.0.0.1:1/db", "--bucket=s3://bucket/prefix");
     let keys = S3Server::variables_at(([127, 0, 0, 1], 1).into());
     for (arguments, keys, advice) in [
-        (&[bucket][..], &keys[..], "add --cluster"),
+        (&["--set=cluster.bucket=s3://bucket/prefix"][..], &keys[..], "add --cluster"),
         (&[database, "--bucket=https://bucket"], &keys, "s3://BUCKET/PREFIX"),
         (&["--cluster=mysql://me:secret@host", bucket], &keys, "postgres://USER"),
         (&[database, bucket], &[], "AWS_ACCESS_KEY_ID"),

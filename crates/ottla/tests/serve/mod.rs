@@ -2,12 +2,14 @@
 
 mod backup;
 mod configuration;
+mod continuous_backup;
 pub(crate) mod data_of_3d8350f;
 pub(crate) mod data_of_445ca8d;
 mod health;
 mod hostile_groups;
 mod hostile_peers;
 #[cfg(target_os = "linux")]
+mod lost_disk;
 mod memory_limits;
 mod mqtt;
 mod mqtt_devices;
@@ -21,6 +23,7 @@ mod secured_data;
 mod security;
 mod service;
 mod temporary;
+mod tiered_storage;
 
 use std::{
     fs,

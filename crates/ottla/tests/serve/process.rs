@@ -106,6 +106,12 @@ impl Ottla {
         assert!(clock.monotonic() < time_limit(STOP_MAX), "it stops in time");
     }
 
+    /// Waits until the broker ends by itself.
+    pub fn exit_code(mut self) -> Option<i32> {
+        self.process.read_to_end().unwrap();
+        self.process.end(Signal::CONT).unwrap().code()
+    }
+
     pub fn kill(self) {
         // Dropping kills the process, and waits for its end.
         drop(self.process);

@@ -5,6 +5,8 @@ use ottla_engine::settings::BrokerSettings;
 
 /// The setting with the database's URL.
 pub const DATABASE: &str = "cluster.database";
+/// The setting with the bucket's URL.
+pub const BUCKET: &str = "cluster.bucket";
 /// The defaults of a cluster without a bucket. Its requests cost nothing, its backups contain the objects, and its disk is small.
 /// Rows with small batches need vacuum, and uploads do not.
 const DEFAULTS_WITHOUT_BUCKET: [(&str, &str); 4] = [

@@ -7,6 +7,7 @@
 
 mod address;
 mod admin;
+pub(crate) mod bucket;
 pub(crate) mod cluster;
 mod file;
 pub(crate) mod http;
@@ -106,7 +107,7 @@ pub struct Config {
     /// Notes about the configuration file.
     notes: Vec<String>,
     /// Warnings about values that cannot mean anything.
-    warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// The values of the file that refer to Kafka's config providers.
     references: Vec<Reference>,
     /// Where each value was given, by name. Defaults have no place.
@@ -368,8 +369,10 @@ impl Layered {
     /// [`ConfigError`] if a value is invalid or a host is unknown.
     fn resolve(mut self, machine: &impl Host) -> Result<Config, ConfigError> {
         let references = Vec::from_iter(self.layers.iter_mut().flat_map(|it| mem::take(&mut it.references)));
+        bucket::assign_flag(&mut self.layers);
         let config = self.merge(machine).map_err(|error| error.with_references(&references))?;
         let config = Config { references, ..config };
+        bucket::check(&config)?;
         Ok(Config { warnings: config.find_warnings(), ..config })
     }
 

@@ -6,8 +6,9 @@ use super::{Config, ConfigError, Flags, Layer, Layered, Machine, Place, admin, h
 pub(crate) const FREE_PORT: &str = "127.0.0.1:0";
 /// The most brokers in one process.
 const BROKERS_MAX: usize = 32;
-/// The settings that name the storage of a real cluster.
-const CLUSTER: [&str; 2] = ["cluster.database", "cluster.bucket"];
+/// The settings that name the database or the bucket of a real broker, or restore from it.
+const STORAGE: [&str; 5] =
+    ["cluster.database", "cluster.bucket", "bucket.url", "bucket.restore", "bucket.restore.at"];
 
 /// The parts of a temporary server.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +59,7 @@ fn defaults(shape: Shape) -> Result<Layer, ConfigError> {
 fn leave_out_places(file: &mut Layer) {
     let settings = file.settings.len();
     file.settings.retain(|(name, _)| {
-        !CLUSTER.contains(name) && !["http.listen", http::REGISTRY_LISTEN].contains(name)
+        !STORAGE.contains(name) && !["http.listen", http::REGISTRY_LISTEN].contains(name)
     });
     if file.settings.len() < settings
         || file.data.is_some()
@@ -77,7 +78,7 @@ fn leave_out_places(file: &mut Layer) {
 
 fn check(config: &Config, shape: Shape) -> Result<(), ConfigError> {
     let refuse = |name, why: &str| Err(config.fault("", name, why));
-    if let Some(name) = ["data"].into_iter().chain(CLUSTER).find(|name| config.place(name).is_some()) {
+    if let Some(name) = ["data"].into_iter().chain(STORAGE).find(|name| config.place(name).is_some()) {
         return refuse(
             name,
             "a temporary broker has data of its own, which it deletes; leave out one of the two",

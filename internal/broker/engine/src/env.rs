@@ -5,7 +5,8 @@ use std::{path::PathBuf, sync::Arc};
 use ottla_budget::Budget;
 use ottla_records::TimestampMs;
 use ottla_storage::{
-    Clock, DamageReport, Random, SortingMetrics, Storage, StorageMetrics, TimeJudge, conditions::Conditions,
+    BackupStatus, Clock, DamageReport, Random, SortingMetrics, Storage, StorageMetrics, TimeJudge,
+    conditions::Conditions,
 };
 
 use crate::{
@@ -36,6 +37,10 @@ impl Env {
 
     pub fn sorting_metrics(&self) -> Option<SortingMetrics> {
         self.storage.sorting_metrics()
+    }
+
+    pub fn backup(&self) -> Option<BackupStatus> {
+        self.storage.backup()
     }
 
     /// The damage that the storage knows of. `None` if it does not look for any.

@@ -11,7 +11,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::CleanerPace;
 
 use crate::{
-    ClusterSettings, DiskThreads, HttpSettings, MqttSettings, QueueLimits,
+    BucketSettings, ClusterSettings, DiskThreads, HttpSettings, MqttSettings, QueueLimits,
     change::{Given, SettingChange, SettingChanges, to_stored},
     error::{Scope, SettingError},
     table::{BROKER, Setting},
@@ -39,6 +39,7 @@ pub struct BrokerSettings {
     pub allows_without_acl: bool,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
+    pub bucket: BucketSettings,
     /// `ssl.principal.mapping.rules`.
     pub certificate_rules: String,
     /// Whether `authorizer.class.name` is set.
@@ -86,6 +87,8 @@ pub struct BrokerSettings {
     pub retention_check_interval: Duration,
     /// `log.retention.disk.percent`, from 1 to 99. `None` means no limit.
     pub retention_disk_percent: Option<u8>,
+    /// `log.retention.paused`
+    pub is_retention_paused: bool,
     /// `clock.confirmed.at`
     pub clock_confirmed_at: Option<TimestampMs>,
     /// `scrub.interval.ms`. `None` turns the scrubber's rounds off.
@@ -379,7 +382,7 @@ impl BrokerSettings {
 
     /// Computes `memory` again from the other fields, which a program may have assigned.
     pub fn memory_shares(&self) -> MemoryPlan {
-        MemoryPlan::of(self.memory_budget, !self.mqtt.listen.is_empty())
+        MemoryPlan::with_shares(self.memory_budget, !self.mqtt.listen.is_empty(), self.bucket.url.is_some())
             .with_disk_threads(self.disk_threads.readers, self.disk_threads.writers)
     }
 
@@ -389,7 +392,8 @@ impl BrokerSettings {
         let memory_budget: u64 = values.number("memory.budget");
         let mqtt = MqttSettings::of(&values);
         let socket_request_max_bytes = REQUEST_BYTES_MAX.min(values.number("socket.request.max.bytes"));
-        let memory = MemoryPlan::of(memory_budget, !mqtt.listen.is_empty());
+        let bucket = BucketSettings::of(&values);
+        let memory = MemoryPlan::with_shares(memory_budget, !mqtt.listen.is_empty(), bucket.url.is_some());
         let disk_threads = DiskThreads::of(&values, &memory);
         let batch_bytes_max = memory.large_frames.min(socket_request_max_bytes as usize) as u32;
         let idle_ms: i64 = values.number("connections.max.idle.ms");
@@ -399,6 +403,7 @@ impl BrokerSettings {
         Self {
             allows_without_acl: values.boolean("allow.everyone.if.no.acl.found"),
             auto_create_topics: values.boolean("auto.create.topics.enable"),
+            bucket,
             certificate_rules: text("ssl.principal.mapping.rules"),
             checks_permissions: !values.has("authorizer.class.name", ""),
             client_certificates: text("ssl.client.auth"),
@@ -432,6 +437,7 @@ impl BrokerSettings {
             retention_disk_percent: values
                 .value("log.retention.disk.percent")
                 .map(|_| values.number("log.retention.disk.percent")),
+            is_retention_paused: values.boolean("log.retention.paused"),
             clock_confirmed_at: values
                 .value("clock.confirmed.at")
                 .map(|_| TimestampMs(values.number::<i64>("clock.confirmed.at").saturating_mul(1000))),

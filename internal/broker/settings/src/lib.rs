@@ -9,8 +9,8 @@
 //! | files | job |
 //! |---|---|
 //! | `table/`, `value.rs`, `error.rs` | define the settings, and parse their values |
-//! | `broker.rs` | a broker's effective settings. `cluster.rs`, `disk_threads.rs`, `http.rs`, `mqtt.rs` and `zone_networks.rs` have parts of them |
-//! | `topic.rs`, `validation.rs`, `names.rs` | a topic's settings, and the valid topic names |
+//! | `broker.rs` | a broker's effective settings. `bucket.rs`, `cluster.rs`, `disk_threads.rs`, `http.rs`, `mqtt.rs` and `zone_networks.rs` have parts of them |
+//! | `topic.rs`, `tiering.rs`, `validation.rs`, `names.rs` | a topic's settings, and the valid topic names |
 //! | `group.rs`, `queues.rs`, `start_rule.rs`, `isolation.rs`, `client_metrics.rs` | the settings of groups, and of client metrics |
 //! | `change.rs`, `describe.rs` | apply a client's changes, and describe each value with its source |
 //! | `agreed.rs`, `remembered.rs` | the settings that a cluster's brokers share, and those that a restart keeps |
@@ -21,6 +21,7 @@
 
 mod agreed;
 mod broker;
+mod bucket;
 mod change;
 mod client_metrics;
 mod cluster;
@@ -38,6 +39,7 @@ mod queues;
 mod remembered;
 mod start_rule;
 mod table;
+mod tiering;
 mod topic;
 mod validation;
 mod value;
@@ -45,6 +47,7 @@ mod zone_networks;
 
 pub use agreed::{Configurations, configurations, unknown_configuration};
 pub use broker::{BrokerSettings, Brokers, Durability, QuotaWindows, Reduced};
+pub use bucket::BucketSettings;
 pub use change::{ENTRY_BYTES, SettingChange, SettingChanges, schedule_target};
 pub use client_metrics::ClientMetricsSettings;
 pub use cluster::ClusterSettings;
@@ -65,6 +68,7 @@ pub use queues::{
 };
 pub use start_rule::StartRule;
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::KAFKA_NAMES};
+pub use tiering::TIERING_ENABLE;
 pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};
 pub use validation::{SubjectStrategy, VALIDATION_SETTINGS, Validation};
 pub use value::{Kind, Secret, Source, Valid, Value};

@@ -12,7 +12,8 @@ use crate::{
 };
 
 /// Each setting with its synonyms, in their order of precedence. The last one has the default.
-pub(crate) const SETTINGS: [&[&str]; 10] = [
+pub(crate) const SETTINGS: [&[&str]; 11] = [
+    &["bucket.history.ms"],
     &["cluster.deletion.delay.ms"],
     &["log.cleaner.delete.retention.ms"],
     &["log.cleaner.min.compaction.lag.ms"],
@@ -127,6 +128,7 @@ mod tests {
         for (name, text) in [
             ("log.retention.hours", "-1"),
             ("log.retention.hours", "169"),
+            ("bucket.history.ms", "86400001"),
             ("cluster.deletion.delay.ms", "172800001"),
             ("log.retention.minutes", "10081"),
             ("log.retention.ms", "604800001"),

@@ -20,8 +20,8 @@ mod workers;
 
 pub use holders::as_own_holder;
 pub use plan::{
-    BUDGET_BYTES_MIN, ClusterPlan, CompactionPlan, GatewayPlan, MemoryPlan, MqttPlan, PROGRAM_BYTES,
-    RegistryPlan, UNTAKEN_BYTES_PER_READER,
+    BUDGET_BYTES_MIN, BucketPlan, ClusterPlan, CompactionPlan, GatewayPlan, MemoryPlan, MqttPlan,
+    PROGRAM_BYTES, RegistryPlan, UNTAKEN_BYTES_PER_READER,
 };
 pub use pool::{Budget, Reservation};
 pub use untaken::{Receipt, Untaken};

@@ -8,8 +8,8 @@ use ottla_records::{LeaderEpoch, LogId, Offset};
 use thiserror::Error;
 
 use crate::{
-    Capabilities, CleanerPace, Cluster, DamageReport, GroupStore, ProducerEntry, SchemaStore, SecurityStore,
-    SettingStore, SortingMetrics, StorageMetrics, TimeJudge, TopicStore,
+    BackupStatus, Capabilities, CleanerPace, Cluster, DamageReport, GroupStore, ProducerEntry, SchemaStore,
+    SecurityStore, SettingStore, SortingMetrics, StorageMetrics, TimeJudge, TopicStore,
     conditions::Conditions,
     log::{AppendError, Appender, BoxFuture, DeliveryReceiver, Log, LogSettings, Produced, Ticket},
 };
@@ -100,6 +100,14 @@ pub trait Storage: Any + Send + Sync {
     fn sorting_metrics(&self) -> Option<SortingMetrics> {
         None
     }
+
+    /// The status of its continuous backup. `None` without one. This waits neither for the disk nor for the bucket.
+    fn backup(&self) -> Option<BackupStatus> {
+        None
+    }
+
+    /// Sets how long the continuous backup keeps earlier moments.
+    fn set_backup_history(&self, _history: Duration) {}
 
     /// The damage that it knows of. `None` if it does not look for any. This does not wait for the disk.
     fn damage(&self) -> Option<DamageReport> {

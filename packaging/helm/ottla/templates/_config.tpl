@@ -50,9 +50,17 @@
   {{- join "," $hosts -}}
 {{- end -}}
 
+{{/* An upgrade from 0.3.0 with --reuse-values has no `backup`. */}}
+{{- define "ottla.bucket" -}}
+  {{- empty (.Values.backup).url | ternary .Values.cluster.bucket .Values.backup | toYaml -}}
+{{- end -}}
+
 {{- define "ottla.variables" -}}
   {{- $database := .Values.cluster.database -}}
-  {{- $bucket := .Values.cluster.bucket -}}
+  {{- $bucket := include "ottla.bucket" . | fromYaml -}}
+  {{- $bucketNames := .Values.cluster.enabled | ternary
+    (list "OTTLA_SET_CLUSTER_BUCKET" "OTTLA_SET_CLUSTER_BUCKET_INSTANCE_ROLE")
+    (list "OTTLA_SET_BUCKET_URL" "OTTLA_SET_BUCKET_INSTANCE_ROLE") -}}
   {{- $advertise := printf "INTERNAL://$(POD_NAME).%s:9092" (include "ottla.podDomain" .) -}}
   {{- with .Values.external.host -}}
     {{- $advertise = printf "%s,EXTERNAL://%s:%d" $advertise (replace "{id}" "$(OTTLA_SET_NODE_ID)" .) (int $.Values.external.port) -}}
@@ -61,8 +69,8 @@
     "TMPDIR" "/tmp"
     "OTTLA_SET_MEMORY" (print (include "ottla.budget" .) "MiB")
     "OTTLA_SET_CLUSTER_DATABASE" $database.url
-    "OTTLA_SET_CLUSTER_BUCKET" $bucket.url
-    "OTTLA_SET_CLUSTER_BUCKET_INSTANCE_ROLE" ($bucket.instanceRole | ternary "true" "")
+    (first $bucketNames) $bucket.url
+    (last $bucketNames) ($bucket.instanceRole | ternary "true" "")
     "AWS_REGION" $bucket.region
     "AZURE_STORAGE_ACCOUNT" $bucket.account -}}
   {{- $endpoints := dict "s3" "AWS_ENDPOINT_URL" "gs" "GOOGLE_BASE_URL" "az" "AZURE_STORAGE_ENDPOINT" -}}

@@ -12,6 +12,8 @@
     {{- fail "serviceAccount.annotations cannot change the account in serviceAccount.existingName" -}}
   {{- end -}}
   {{- include "ottla.storageRefusals" .Values -}}
+  {{- include "ottla.bucketRefusals" (list "cluster.bucket" .Values.cluster.bucket) -}}
+  {{- with .Values.backup }}{{ include "ottla.bucketRefusals" (list "backup" .) }}{{ end -}}
   {{- include "ottla.listenerRefusals" .Values -}}
   {{- include "ottla.settingRefusals" .Values -}}
 {{- end -}}
@@ -25,6 +27,8 @@
     {{- end -}}
   {{- else if eq (empty $database.url) (empty $database.urlSecret.name) -}}
     {{- fail "a cluster needs exactly one of cluster.database.url and cluster.database.urlSecret.name" -}}
+  {{- else if (.backup).url -}}
+    {{- fail "backup is for a single broker; back up the database of a cluster instead" -}}
   {{- else if or .volume.existingClaim .volume.storageClass -}}
     {{- fail "a cluster uses no volume; `ottla cluster import` moves the data of a single broker into it" -}}
   {{- end -}}
@@ -34,16 +38,21 @@
       {{- fail "cluster.database.url has a password; use cluster.database.passwordSecret or cluster.database.urlSecret" -}}
     {{- end -}}
   {{- end -}}
+{{- end -}}
+
+{{- define "ottla.bucketRefusals" -}}
+  {{- $name := first . -}}
+  {{- $bucket := last . -}}
   {{- $url := $bucket.url | default "" -}}
   {{- if and (not $url) (or $bucket.endpoint $bucket.variablesSecret.name $bucket.instanceRole) -}}
-    {{- fail "cluster.bucket.url is missing; for Postgres alone, remove the other values of cluster.bucket" -}}
+    {{- fail (printf "%s.url is missing; to run without a bucket, remove the other values of %s" $name $name) -}}
   {{- end -}}
   {{- range list (list "region" "s3://" $bucket.region) (list "account" "az://" $bucket.account) (list "googleKeySecret" "gs://" $bucket.googleKeySecret.name) -}}
     {{- if and (last .) (not (hasPrefix (index . 1) $url)) -}}
-      {{- fail (printf "cluster.bucket.%s needs a cluster.bucket.url with %s" (first .) (index . 1)) -}}
+      {{- fail (printf "%s.%s needs a %s.url with %s" $name (first .) $name (index . 1)) -}}
     {{- end -}}
   {{- end -}}
-  {{- if and (hasPrefix "az://" $url) (not $bucket.account) }}{{ fail "a bucket with az:// needs cluster.bucket.account" }}{{ end -}}
+  {{- if and (hasPrefix "az://" $url) (not $bucket.account) }}{{ fail (printf "a bucket with az:// needs %s.account" $name) }}{{ end -}}
 {{- end -}}
 
 {{- define "ottla.listenerRefusals" -}}
@@ -64,6 +73,7 @@
     "admin.password" "adminPasswordSecret"
     "advertise|advertised.listeners|listen|listeners" "external.host"
     "broker.rack" "the pod's label topology.kubernetes.io/zone"
+    "bucket.url|bucket.instance.role" "backup"
     "cluster.bucket|cluster.bucket.instance.role" "cluster.bucket"
     "cluster.database" "cluster.database"
     "data|log.dirs?" "volume"

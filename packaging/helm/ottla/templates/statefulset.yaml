@@ -1,7 +1,8 @@
 {{- include "ottla.refusals" . -}}
 {{- $name := include "ottla.name" . -}}
 {{- $cluster := .Values.cluster -}}
-{{- $secrets := list .Values.tlsSecret.name $cluster.database.passwordSecret.name $cluster.bucket.googleKeySecret.name -}}
+{{- $bucket := include "ottla.bucket" . | fromYaml -}}
+{{- $secrets := list .Values.tlsSecret.name $cluster.database.passwordSecret.name $bucket.googleKeySecret.name -}}
 {{- $secrets = concat $secrets (.Values.mountedSecrets | default list) | compact | uniq -}}
 {{- $checksum := dict "checksum/config" (include "ottla.file" . | sha256sum) -}}
 apiVersion: apps/v1
@@ -38,7 +39,7 @@ spec:
           args: [serve, --config, /etc/ottla/ottla.toml]
           terminationMessagePolicy: FallbackToLogsOnError
           env: {{- include "ottla.variables" . | nindent 12 }}
-          {{- with $cluster.bucket.variablesSecret.name }}
+          {{- with $bucket.variablesSecret.name }}
           envFrom:
             - secretRef: { name: {{ quote . }} }
           {{- end }}

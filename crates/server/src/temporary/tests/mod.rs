@@ -138,6 +138,7 @@ fn a_configuration_that_cannot_work_is_refused() {
     let taken = taken.local_addr().unwrap();
     for (builder, cause) in [
         (builder().data("real").temporary(), "--data: data: a temporary broker has data of its own"),
+        (builder().bucket("file:///real/events").temporary(), "has data of its own"),
         (builder().set("cluster.bucket", "s3://real/events").temporary(), "has data of its own"),
         (builder().temporary().brokers(0), "--brokers: write a number from 1 to 32"),
         (

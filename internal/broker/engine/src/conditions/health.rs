@@ -17,6 +17,17 @@ pub struct Health {
     pub conditions: Vec<ShownCondition>,
     /// The measurements that have failed, each with its codes and the reason.
     pub unknown: Vec<String>,
+    /// Only for a single broker with a bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<ShownBackup>,
+}
+
+/// The age of the copy in the bucket. [`BackupStatus`](ottla_storage::BackupStatus) explains the fields.
+#[derive(Debug, Serialize)]
+pub struct ShownBackup {
+    lag_ms: Option<u64>,
+    copied_at_ms: Option<i64>,
+    download_bytes: u64,
 }
 
 /// A cause that was raised or measured since the start.
@@ -80,7 +91,12 @@ impl Monitor {
             }
         }
         let unknown = failures.iter().map(|(why, codes)| format!("{}: {why}", codes.join(", "))).collect();
-        Health { conditions, unknown }
+        let backup = self.env.backup().map(|it| ShownBackup {
+            lag_ms: it.lag.map(|lag| lag.as_millis() as u64),
+            copied_at_ms: it.copied_at.map(|time| time.0),
+            download_bytes: it.download_bytes,
+        });
+        Health { conditions, unknown, backup }
     }
 }
 

@@ -287,12 +287,10 @@ pub static BROKER: &[Setting] = &[
     broker("log.local.retention.bytes", Kind::Long, "-2")
         .valid(Valid::AtLeast(-2))
         .dynamic()
-        .stored_only()
         .doc("The `local.retention.bytes` of topics that do not set it."),
     broker("log.local.retention.ms", Kind::Long, "-2")
         .valid(Valid::AtLeast(-2))
         .dynamic()
-        .stored_only()
         .doc("The `local.retention.ms` of topics that do not set it."),
     broker("log.message.downconversion.enable", Kind::Boolean, "true")
         .dynamic()
@@ -336,6 +334,10 @@ pub static BROKER: &[Setting] = &[
     ),
     Setting::new("log.retention.ms", Kind::Long, None).valid(UNLIMITED_LONG).dynamic().doc(
         "The `retention.ms` of topics that do not set it. The default is the value of `log.retention.minutes`.",
+    ),
+    broker("log.retention.paused", Kind::Boolean, "false").dynamic().doc(
+        "With `true`, no topic deletes records because of its `retention.ms` or `retention.bytes`. A restore with \
+         `--at` sets it. Compaction and `log.retention.disk.percent` go on.",
     ),
     broker("log.roll.hours", Kind::Int, "168").valid(Valid::AtLeast(1)).dynamic().doc(
         "The `segment.ms` of topics that do not set it, in hours. It is ignored if `log.roll.ms` is \
@@ -540,6 +542,30 @@ pub static BROKER: &[Setting] = &[
     Setting::new("admin.password", Kind::Password, None).doc(
         "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
          existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
+    ),
+    broker("bucket.history.ms", Kind::Long, "86400000").valid(Valid::AtLeast(0))
+        .doc("How far a restore can [go back](../run/backup.md#go-back-in-time). The bucket keeps deleted records for this long, plus up to a day."),
+    broker("bucket.instance.role", Kind::Boolean, "false")
+        .doc("Whether the broker gets its credentials for `bucket.url` from the metadata service of its machine in AWS, Google Cloud or Azure."),
+    broker("bucket.interval.ms", Kind::Int, "5000").valid(Valid::AtLeast(100))
+        .doc("How often the broker copies its changes to the bucket. A lost disk loses the changes of this time, and of one upload."),
+    Setting::new("bucket.max.lag.ms", Kind::Int, None).valid(Valid::AtLeast(1000)).doc(
+        "The broker refuses records while the copy in the bucket is further behind than this. It must be at least twice \
+         `bucket.interval.ms`. Without it, producers never depend on the bucket.",
+    ),
+    broker("bucket.restore", Kind::Boolean, "false").doc(
+        "Whether a broker with an empty data directory [restores](../run/backup.md#restore-after-a-lost-disk) it from the bucket, and \
+         stops any other broker that uses the bucket. `--restore` sets it too.",
+    ),
+    Setting::new("bucket.restore.at", Kind::Long, None).valid(Valid::AtLeast(0))
+        .doc("The moment to restore, in milliseconds since 1970. The default is the newest. `--at` sets it too, and takes a date or an age."),
+    broker("bucket.unfenced", Kind::Boolean, "false").doc(
+        "Accepts a bucket without conditional uploads. Two brokers that start at the same moment can then both write to it, and \
+         damage the copy.",
+    ),
+    Setting::new("bucket.url", Kind::String, None).doc(
+        "Where a single broker keeps its [continuous backup](../run/backup.md): `s3://BUCKET/PREFIX`, `gs://…`, `az://…` or \
+         `file:///FOLDER`. Without `--cluster`, `--bucket` sets it too.",
     ),
     Setting::new("clock.confirmed.at", Kind::Long, None).valid(Valid::AtLeast(0)).dynamic().doc(
         "Confirms the broker's clock after [a jump](../run/clock.md). Set it to the present time, in seconds since 1970. \

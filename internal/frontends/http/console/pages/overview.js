@@ -1,6 +1,6 @@
 // The start page: errors and the lag of running groups first, then other findings, the disk and the load.
 
-import { count, duration, rate, short, size } from "../lib/format.js";
+import { count, dateTime, duration, rate, short, size } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { useDialog } from "../widgets/dialog.js";
@@ -13,7 +13,9 @@ import { noTopics } from "./topics.js";
 
 /**
  * @typedef {{total_bytes: number, free_bytes: number, stored_bytes: number, growth_bytes_per_day: number | null,
- *   growth_measured_ms: number | null, days_left: number | null}} Disk
+ *   growth_measured_ms: number | null, days_left: number | null, remote_bytes: number}} Disk
+ * @typedef {{lag_ms: number | null, copied_at_ms: number | null, download_bytes: number}} Backup
+ * @typedef {import("../widgets/findings.js").Report & {disk: Disk | null, backup: Backup | null}} Report
  */
 
 /** @type {import("../widgets/plot.js").PlotLayout[]} */
@@ -34,7 +36,7 @@ const DAYS_MAX = 1000;
 
 /** @param {{broker?: Broker}} props */
 export function OverviewPage({ broker }) {
-  /** @type {import("../lib/poll.js").Polled<import("../widgets/findings.js").Report & {disk: Disk | null}>} */
+  /** @type {import("../lib/poll.js").Polled<Report>} */
   const findings = usePoll("findings", 5000);
   /** @type {import("../lib/poll.js").Polled<List<Group>>} */
   const running = usePoll(`groups?has_members=true&sort=lag&order=desc&limit=${RUNNING_ROWS}`);
@@ -54,6 +56,7 @@ export function OverviewPage({ broker }) {
     ${denial ? restricted(denial) : loaded(findings, ({ items }) => (items.length ? list(false) : !error && well))}
     ${broker && (broker.topics ? summary(broker) : noTopics(dialog, broker))}
     ${data?.disk && diskUse(data.disk)}
+    ${data?.backup && backup(data.backup, data.disk)}
     ${!denial && (data || error) && h(Plots, { plots: PLOTS })}
     ${dialog.view}`;
 }
@@ -115,6 +118,27 @@ function diskUse({ total_bytes, free_bytes, stored_bytes, growth_bytes_per_day, 
         ${!measured && "The forecast needs an hour of measurements."}
       </small>
     </section>`;
+}
+
+/**
+ * @param {Backup} status
+ * @param {Disk | null} disk
+ */
+const backup = ({ lag_ms, copied_at_ms, download_bytes }, disk) => html`
+  <h2>Continuous backup</h2>
+  <section class="card stack" aria-label="Continuous backup">
+    ${figures({
+      "Copy in the bucket": copyAge(lag_ms),
+      "Last copy": copied_at_ms === null ? "–" : dateTime(copied_at_ms),
+      "Only in the bucket": size(disk?.remote_bytes),
+      ...(download_bytes > 0 && { "Left to download": size(download_bytes) }),
+    })}
+  </section>`;
+
+/** @param {number | null} ms */
+function copyAge(ms) {
+  if (ms === null) return "None completed since the start";
+  return ms === 0 ? "Up to date" : `${duration(ms)} behind`;
 }
 
 /** @param {number | null} days */

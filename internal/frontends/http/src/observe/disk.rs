@@ -15,7 +15,8 @@ pub(super) fn report(facts: &Facts<'_>, history: &History) -> Value {
     json!({
         "total_bytes": disk.total_bytes,
         "free_bytes": disk.free_bytes,
-        "stored_bytes": facts.topics.iter().map(|topic| topic.size).sum::<u64>(),
+        "stored_bytes": facts.topics.iter().map(|topic| topic.size.saturating_sub(topic.remote_size)).sum::<u64>(),
+        "remote_bytes": facts.topics.iter().map(|topic| topic.remote_size).sum::<u64>(),
         "growth_bytes_per_day": daily,
         "growth_measured_ms": growth.map(|(_, seconds)| seconds * 1000),
         "days_left": daily.filter(|it| *it > 0).map(|it| disk.free_bytes as f64 / it as f64),

@@ -88,6 +88,8 @@ impl<'a> Facts<'a> {
 pub(super) struct TopicFacts {
     pub(super) name: Arc<str>,
     pub(super) size: u64,
+    /// The part of `size` that is only in the bucket of a single broker.
+    pub(super) remote_size: u64,
     pub(super) memory: LogMemory,
     /// The offsets after the last stable ones.
     pub(super) unstable: i64,
@@ -96,10 +98,11 @@ pub(super) struct TopicFacts {
 impl TopicFacts {
     fn of(broker: &Broker, topic: &Topic) -> Self {
         let memory = LogMemory { state: size_of_val(topic) + LISTED_BYTES, records: 0 };
-        let mut sum = Self { name: topic.name.clone(), size: 0, memory, unstable: 0 };
+        let mut sum = Self { name: topic.name.clone(), size: 0, remote_size: 0, memory, unstable: 0 };
         for log in &topic.partitions {
             let (memory, bounds) = (log.memory(), led_bounds(broker, log));
             sum.size += log.size();
+            sum.remote_size += log.tiers().map_or(0, |it| it.remote_bytes);
             sum.memory.state += memory.state;
             sum.memory.records += memory.records;
             sum.unstable += bounds.map_or(0, |it| it.high_watermark.0 - it.last_stable.0);

@@ -69,7 +69,8 @@ pub(super) fn report(
             item["broker"] = facts.settings.node_id.into();
         }
     }
-    json!({ "items": findings.items, "folds": findings.folds, "disk": disk::report(facts, history) })
+    let disk = disk::report(facts, history);
+    json!({ "items": findings.items, "folds": findings.folds, "disk": disk, "backup": health.backup })
 }
 
 struct Findings<'a> {

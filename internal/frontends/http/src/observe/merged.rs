@@ -36,7 +36,8 @@ pub(super) fn findings(own: &Value, others: &[(i32, Value)], missing: &Missing) 
         let more = count - listed.min(KIND_ITEMS_MAX as u64);
         (count > 1).then(|| (kind.to_owned(), json!({ "title": title, "more": more })))
     };
-    json!({ "items": items, "folds": Value::from_iter(kinds.into_iter().filter_map(fold)), "disk": own["disk"] })
+    let folds = Value::from_iter(kinds.into_iter().filter_map(fold));
+    json!({ "items": items, "folds": folds, "disk": own["disk"], "backup": own["backup"] })
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use ottla_engine::{
     conditions::{Health, ShownCondition},
     metrics::MqttMetrics,
 };
-use ottla_storage::{BucketCall, BucketCalls, BucketMetrics, conditions::Severity};
+use ottla_storage::{BackupStatus, BucketCall, BucketCalls, BucketMetrics, conditions::Severity};
 
 use super::{facts::Facts, memory, queues::QueueFacts};
 use crate::{
@@ -59,6 +59,9 @@ pub(super) fn write(
         None => {
             disk(&mut out, facts);
             scrubber(&mut out, facts);
+            if let Some(status) = facts.broker.env().backup() {
+                backup(&mut out, facts, &status);
+            }
         }
     }
     conditions(&mut out, &facts.broker.monitor().health(&|_, _| true));
@@ -200,8 +203,31 @@ fn cluster(out: &mut Exposition, facts: &Facts<'_>) {
         .buckets(&[], &facts.gauges.storage.wal_commits);
 }
 
-fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
-    let calls = || BucketCall::ALL.iter().map(|(_, name)| [("operation", *name)]).zip(&bucket.calls);
+fn backup(out: &mut Exposition, facts: &Facts<'_>, status: &BackupStatus) {
+    out.gauge(
+        "ottla_backup_lag_seconds",
+        "The age of the oldest change that the bucket lacks, or 0. Absent until the first copy after a start.",
+    );
+    if let Some(lag) = status.lag {
+        out.value(&lag.as_secs_f64());
+    }
+    out.gauge(
+        "ottla_backup_lag_bytes",
+        "The batches that the bucket lacks. Absent until the first copy after a start.",
+    )
+    .known(status.lag.map(|_| status.uncopied_bytes));
+    out.gauge(
+        "ottla_backup_download_bytes",
+        "The files that the broker has yet to download from the bucket.",
+    )
+    .value(&status.download_bytes);
+    out.gauge("ottla_backup_remote_bytes", "The segments that are only in the bucket.")
+        .value(&facts.topics.iter().map(|topic| topic.remote_size).sum::<u64>());
+    bucket_requests(out, &status.calls);
+}
+
+fn bucket_requests(out: &mut Exposition, calls: &[BucketCalls]) {
+    let calls = || BucketCall::ALL.iter().map(|(_, name)| [("operation", *name)]).zip(calls);
     let mut counter = |name, help, count: fn(&BucketCalls) -> u64| {
         out.counter(name, help);
         calls().for_each(|(labels, calls)| out.sample(&labels, &count(calls)));
@@ -214,6 +240,10 @@ fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
     counter("ottla_bucket_bytes_total", "Bytes that were uploaded or downloaded.", |it| it.bytes);
     out.histogram("ottla_bucket_request_seconds", "The time of a request that succeeded.");
     calls().for_each(|(labels, calls)| out.buckets(&labels, &calls.times));
+}
+
+fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
+    bucket_requests(out, &bucket.calls);
     out.gauge("ottla_bucket_failing", "1 while the broker's tests of the bucket fail, else 0.")
         .value(&u8::from(bucket.is_failing));
     out.counter("ottla_bucket_deleted_objects_total", "Objects that this broker has deleted.")

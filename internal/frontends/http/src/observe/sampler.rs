@@ -67,7 +67,7 @@ async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
     *last = now;
     let (topics, plan) = (services.broker().topics(), services.broker().settings().memory);
     services.observed.trends.borrow_mut().record(now, &plan, &topics, &services.rates, lag.as_deref());
-    let stored = topics.all().flat_map(|topic| &topic.partitions).map(|log| log.size()).sum();
+    let stored = topics.all().flat_map(|topic| &topic.partitions).map(|log| log.local_size()).sum();
     let sample = Sample::of(&gauges, services.rates.total(), lag.as_deref(), stored);
     services.observed.history.borrow_mut().record(now.as_secs(), sample, !is_busy);
     is_busy

@@ -5,10 +5,13 @@ mod peak;
 #[cfg(test)]
 mod tests;
 
-pub use self::parts::{ClusterPlan, CompactionPlan, GatewayPlan, MqttPlan, RegistryPlan};
+pub use self::parts::{BucketPlan, ClusterPlan, CompactionPlan, GatewayPlan, MqttPlan, RegistryPlan};
 use crate::workers::WorkerLimits;
 
 const MIB: usize = 1 << 20;
+const BUCKET_BYTES_MAX: usize = 256 * MIB;
+/// With less memory beside MQTT and the bucket, requests of the default sizes would not fit.
+const REST_BYTES_MIN: usize = 24 * MIB;
 
 /// The smallest `memory.budget`.
 pub const BUDGET_BYTES_MIN: u64 = 32 << 20;
@@ -23,8 +26,10 @@ pub struct MemoryPlan {
     pub budget: usize,
 
     // The shares, which add up to the budget.
-    /// See [`MqttPlan`]. The other shares divide the rest.
+    /// See [`MqttPlan`].
     pub mqtt: usize,
+    /// See [`BucketPlan`]. The following shares divide the rest.
+    pub bucket: usize,
     /// For batches until they are in a segment. A cluster divides it by [`ClusterPlan`].
     pub arena: usize,
     /// For responses until they are written, and for groups.
@@ -76,6 +81,8 @@ pub struct MemoryPlan {
     pub search_read_ahead: usize,
 
     // In addition to the budget. `peak.rs` must count each of them.
+    /// The part of `bucket` that does not fit into a budget below 48 MiB beside MQTT.
+    pub bucket_excess: usize,
     pub workers: WorkerLimits,
     /// One body at a time may have the largest record in Base64.
     pub http_large_body: usize,
@@ -119,14 +126,22 @@ pub struct MemoryPlan {
 impl MemoryPlan {
     /// The plan for a host with enough memory, and for two readers and two writers of the disk.
     pub fn of(budget_bytes: u64, serves_mqtt: bool) -> Self {
+        Self::with_shares(budget_bytes, serves_mqtt, false)
+    }
+
+    /// The same for a single broker that may keep a copy in a bucket.
+    pub fn with_shares(budget_bytes: u64, serves_mqtt: bool, has_bucket: bool) -> Self {
         // With more, the sums would overflow, or a share would exceed the 256 GiB that a pool can count.
         let budget = budget_bytes.min(1000 << 30).min(usize::MAX as u64 / 16) as usize;
         let mqtt = if serves_mqtt { budget / 4 } else { 0 };
-        let rest = budget - mqtt;
+        let bucket = if has_bucket { (budget / 4).min(BUCKET_BYTES_MAX) } else { 0 };
+        let bucket_excess = REST_BYTES_MIN.saturating_sub(budget - mqtt - bucket).min(bucket);
+        let rest = budget - mqtt - (bucket - bucket_excess);
         let (responses, workers) = (rest / 4, WorkerLimits::of(budget));
         let plan = Self {
             budget,
             mqtt,
+            bucket,
             arena: rest / 8 * 3,
             responses,
             small_responses: rest / 64,
@@ -154,6 +169,7 @@ impl MemoryPlan {
             search_json: responses / 16,
             search_work: responses / 3,
             search_read_ahead: responses / 8,
+            bucket_excess,
             workers,
             http_large_body: workers.record_bytes_max / 3 * 4 + (64 << 10),
             search_lines: workers.record_bytes_max / 2 * 3,

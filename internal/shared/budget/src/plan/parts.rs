@@ -1,4 +1,4 @@
-//! Divides the shares of MQTT, of a cluster's storage and of the schema registry, and the gateway's budget. Sizes are in bytes.
+//! Divides the shares of MQTT, of a cluster's storage, of the bucket and of the schema registry, and the gateway's budget. Sizes are in bytes.
 
 const MIB: usize = 1 << 20;
 
@@ -124,6 +124,21 @@ impl ClusterPlan {
             followed_runs: third / 16 / run_bytes,
             producers: third / 4,
         }
+    }
+}
+
+/// The memory of a single broker for its copy in a bucket.
+#[derive(Clone, Copy, Debug)]
+pub struct BucketPlan {
+    /// For the objects that are being filled, uploaded or downloaded.
+    pub transfers: usize,
+    /// For the cache of remote files, and their read-ahead.
+    pub cache: usize,
+}
+
+impl BucketPlan {
+    pub fn of(share: usize) -> Self {
+        Self { transfers: share / 8 * 5, cache: share / 8 * 3 }
     }
 }
 

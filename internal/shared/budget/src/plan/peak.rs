@@ -18,7 +18,7 @@ impl MemoryPlan {
         let large_records =
             self.large_frames + self.workers.record_bytes_max * if self.mqtt > 0 { 2 } else { 0 };
         vec![
-            ("the budget", self.budget),
+            ("the budget", self.budget + self.bucket_excess),
             ("the program, and the disk's buffers on two cores", PROGRAM_BYTES as usize + self.disk_buffers),
             ("decompressing, compressing and validating records", self.workers.total()),
             ("one large record from HTTP", 2 * self.http_large_body),

@@ -61,6 +61,19 @@ fn the_shares_add_up_to_the_budget() {
 }
 
 #[test]
+fn a_bucket_leaves_enough_for_requests_of_the_default_sizes() {
+    for (mib, serves_mqtt, bucket, excess, rest) in
+        [(32, false, 8, 0, 24), (32, true, 8, 8, 24), (48, true, 12, 0, 24), (4096, false, 256, 0, 3840)]
+    {
+        let it = MemoryPlan::with_shares(mib << 20, serves_mqtt, true);
+        assert_eq!(
+            [it.bucket, it.bucket_excess, 4 * it.responses],
+            [bucket, excess, rest].map(|it| it * MIB)
+        );
+    }
+}
+
+#[test]
 fn a_host_lowers_only_the_limits_of_topics_and_schemas() {
     let plan = MemoryPlan::of(256 << 20, false);
     assert_eq!(plan.on_host(usize::MAX).peak(), plan.peak());

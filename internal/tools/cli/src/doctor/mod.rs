@@ -31,7 +31,7 @@ pub struct Flags {
     /// Also examine this database of an Ottla cluster: postgres://USER:PASSWORD@HOST/DATABASE
     #[arg(long, value_name = "URL")]
     pub cluster: Option<String>,
-    /// Also examine this bucket of an Ottla cluster: s3://BUCKET/PREFIX. This writes two small test objects
+    /// Also examine this bucket of an Ottla broker or cluster: s3://BUCKET/PREFIX. This writes two small test objects
     #[arg(long, value_name = "URL")]
     pub bucket: Option<String>,
     /// The checks of that database and bucket. The binary makes them, because this crate knows no storage.

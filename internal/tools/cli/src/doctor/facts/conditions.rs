@@ -19,6 +19,15 @@ pub struct Conditions {
     pub conditions: Vec<Condition>,
     /// The measurements that have failed.
     pub unknown: Vec<String>,
+    pub backup: Option<Backup>,
+}
+
+/// The copy that a single broker keeps in a bucket.
+#[derive(Deserialize)]
+pub struct Backup {
+    /// `None` until the first copy after a start.
+    pub lag_ms: Option<u64>,
+    pub download_bytes: u64,
 }
 
 #[derive(Deserialize)]

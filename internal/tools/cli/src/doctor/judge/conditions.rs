@@ -7,13 +7,14 @@ use crate::doctor::{
     Flags,
     facts::{
         Cluster,
-        conditions::{Case, CommandLine, Condition},
+        conditions::{Backup, Case, CommandLine, Condition},
     },
     report::{Check, Fault, Status, counted},
 };
 
 /// The check for the conditions that belong to no other, and for those that are unknown.
 const OTHERS: &str = "conditions";
+const BACKUP: &str = "backup";
 /// Doctor finds these faults itself too, and knows more about them. Its findings replace the conditions.
 const JUDGED_HERE: [&str; 7] = [
     "bucket-fails",
@@ -34,6 +35,7 @@ pub fn add(checks: &mut Vec<Check>, cluster: &Cluster, flags: &Flags, ottla: Com
     replaced.retain(|code| checks.iter().chain(&flags.storage_checks).any(|it| it.has_found(code)));
     replaced.extend((flags.max_transaction_age > TRANSACTION_AGE_MAX).then_some(LONG_TRANSACTION));
     for (id, answer) in &cluster.conditions.known {
+        checks.extend(answer.backup.as_ref().map(backup));
         for it in answer.conditions.iter().filter(|it| !it.cases.is_empty() || it.left_out > 0) {
             if !replaced.contains(&&*it.cause.code) {
                 let check = named(checks, check_of(&it.cause.code), cluster);
@@ -46,8 +48,21 @@ pub fn add(checks: &mut Vec<Check>, cluster: &Cluster, flags: &Flags, ottla: Com
     }
 }
 
+fn backup(Backup { lag_ms, download_bytes }: &Backup) -> Check {
+    let mut check = match lag_ms {
+        None => Check::skipped(BACKUP, "the broker has not completed a copy since its start"),
+        Some(0) => Check::new(BACKUP, "the copy in the bucket is up to date"),
+        Some(lag) => Check::new(BACKUP, format!("the copy in the bucket is {} s behind", lag.div_ceil(1000))),
+    };
+    if *download_bytes > 0 {
+        check.note(format!("{} MiB are left to download", download_bytes.div_ceil(1 << 20)));
+    }
+    check
+}
+
 fn check_of(code: &str) -> &'static str {
     match (code.split('-').next(), code) {
+        (Some("backup"), _) => BACKUP,
         (Some("certificate"), _) => "certificate",
         (Some("disk" | "inodes" | "storage"), _) => "disks",
         (Some("queue"), _) | (_, "dead-letters-blocked" | "schedule-blocked") => "queues",

@@ -1,0 +1,236 @@
+//! The commands of `docs/run/backup.md`, with a folder as the bucket.
+
+use std::fs;
+
+use ottla_testing_internal::eventually;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::{check_refused, process::Ottla};
+use crate::{cli::shell::Shell, http::web::Web};
+
+const LISTEN: &str = "--listen=127.0.0.1:0";
+/// Prints the names and checksums of all objects.
+const OBJECTS: &str = "find bucket -type f | sort | xargs cksum";
+
+/// A shell whose directory has the folder `bucket`.
+struct Site {
+    shell: Shell,
+    url: String,
+}
+
+impl Site {
+    fn new() -> Self {
+        let shell = Shell::new("127.0.0.1:1");
+        let folder = shell.dir.path().join("bucket");
+        fs::create_dir(&folder).unwrap();
+        Self { shell, url: format!("file://{}", folder.display()) }
+    }
+
+    /// Starts a broker with a new data directory.
+    fn serve(&self, args: &[&str]) -> Web {
+        Web::start(&[&["--bucket", &self.url, "--set=bucket.interval.ms=100"], args].concat())
+    }
+
+    /// Starts a broker, and returns when the bucket has two records and an offset.
+    fn with_orders(&self) -> Web {
+        let web = self.serve(&[]);
+        let script = r"ottla topic create orders && ottla config set --topic orders retention.bytes=123456789 &&
+            printf 'tea\ncake\n' | ottla produce orders && ottla consume orders --group billing -n 1";
+        self.run(&web.broker, script);
+        wait_for_copy(&web);
+        web
+    }
+
+    /// Runs a script that must succeed.
+    #[track_caller]
+    fn run(&self, broker: &Ottla, script: &str) -> String {
+        let output = self.shell.run(&format!("set -e; OTTLA_BOOTSTRAP={}\n{script}", broker.addresses[0]));
+        assert!(!output.contains("[exit "), "{script}\n{output}");
+        output
+    }
+
+    #[track_caller]
+    fn check_orders(&self, broker: &Ottla) {
+        let script = "ottla consume orders --until end; ottla consume orders --group billing -n 1";
+        assert_eq!(self.run(broker, script), "tea\ncake\ncake\n");
+        check_has(&self.run(broker, "ottla topic describe orders -o json"), &["123456789"]);
+    }
+
+    fn check_refused(&self, args: &[&str], code: i32, text: &str) {
+        check_refused(
+            self.shell.dir.path(),
+            &[&[LISTEN, "--set=http.listen=off"], args].concat(),
+            code,
+            &[text],
+        );
+    }
+}
+
+fn status(web: &Web) -> Value {
+    web.get("/api/v1/findings")["backup"].take()
+}
+
+/// Returns the moment of the copy, as a value for `--at`.
+fn wait_for_copy(web: &Web) -> String {
+    assert!(eventually(|| status(web)["lag_ms"] == 0), "{}", web.get("/api/v1/findings"));
+    format!("@{}", status(web)["copied_at_ms"])
+}
+
+#[track_caller]
+fn check_has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
+}
+
+#[test]
+fn only_a_restore_takes_over_and_the_replaced_broker_stops() {
+    let site = Site::new();
+    let old = site.with_orders();
+    assert_eq!(old.broker.line("backup"), Some(&*format!("{} (every 100ms)", site.url)));
+    site.check_refused(&["--bucket", &site.url], 4, "--restore");
+
+    // The refused start has left nothing that hinders the restore.
+    let restore = || Ottla::start(site.shell.dir.path(), &["--bucket", &site.url, "--restore"]);
+    let new = restore();
+    site.check_orders(&new);
+    assert_eq!(old.broker.exit_code(), Some(5));
+    assert!(!new.stop_and_read().contains("has done nothing"));
+    check_has(&restore().stop_and_read(), &["--restore has done nothing"]);
+}
+
+#[test]
+fn a_copied_directory_keeps_or_leaves_the_bucket() {
+    let site = Site::new();
+    let start = |args: &[&str]| Ottla::start(site.shell.dir.path(), args);
+    start(&["--bucket", &site.url]).stop(Signal::TERM);
+    site.shell.run("cp -a ottla-data moved");
+    let moved = ["--data=moved", "--bucket", &site.url];
+    site.check_refused(&moved, 4, "ottla storage keep-bucket");
+    check_has(&site.shell.run("ottla storage keep-bucket --data moved"), &[&site.url]);
+    start(&moved).stop(Signal::TERM);
+
+    check_has(&site.shell.run("ottla storage leave-bucket --data ottla-data"), &["has no bucket now"]);
+    site.check_refused(&["--bucket", &site.url], 4, "another data directory");
+    check_has(&site.shell.run("ottla storage keep-bucket ottla-data"), &["[exit 4]"]);
+}
+
+#[test]
+fn a_restore_goes_back_to_before_a_deletion() {
+    let site = Site::new();
+    let old = site.with_orders();
+    let before = wait_for_copy(&old);
+    site.run(&old.broker, "ottla topic delete orders --yes");
+    old.broker.stop(Signal::TERM);
+
+    let new = site.serve(&["--restore", "--at", &before]);
+    site.check_orders(&new.broker);
+    let is_paused = || new.get("/api/v1/findings").to_string().contains("retention_paused");
+    assert!(is_paused());
+    site.run(&new.broker, "ottla config unset --all-brokers log.retention.paused");
+    assert!(!is_paused());
+}
+
+#[test]
+fn the_manual_brings_back_one_topic() {
+    let site = Site::new();
+    let real = site.with_orders();
+    // The mirror compares the ids of the first topic.
+    site.run(&real.broker, "ottla topic create audit");
+    let before = wait_for_copy(&real);
+    site.run(&real.broker, "ottla topic delete orders --yes");
+    wait_for_copy(&real);
+
+    let page =
+        include_str!("../../../../docs/run/backup.md").split("## Bring back one topic").nth(1).unwrap();
+    let command = |start| page.lines().find(|line| line.starts_with(start)).unwrap();
+    let restore = command("ottla storage").replace("15m", &before).replace("s3://backups/events", &site.url);
+    site.run(&real.broker, &restore);
+    let serve = command("ottla serve").replace("19092", "0");
+    let rescue = Ottla::start_on(site.shell.dir.path(), &Vec::from_iter(serve.split(' ').skip(2)));
+    let mirror = command("ottla mirror").replace("127.0.0.1:19092", &rescue.addresses[0].to_string());
+    site.run(&real.broker, &mirror.replace("localhost:9092", "$OTTLA_BOOTSTRAP"));
+    site.check_orders(&real.broker);
+}
+
+#[test]
+fn a_drill_changes_nothing_and_a_check_finds_damage() {
+    let site = Site::new();
+    let web = site.with_orders();
+    web.broker.stop(Signal::TERM);
+    let (Site { shell, url }, objects) = (&site, site.shell.run(OBJECTS));
+    let check = format!("ottla storage check {url}");
+    let output = shell.run(&format!("{check} && ottla storage restore {url} --data drill"));
+    assert!(output.contains("to drill: 1 topic") && !output.contains("[exit"), "{output}");
+    site.check_refused(&["--data=drill", "--bucket", url], 4, "--restore");
+    site.check_orders(&Ottla::start(shell.dir.path(), &["--data=drill"]));
+    assert_eq!(shell.run(OBJECTS), objects);
+
+    check_has(&shell.run(&format!("ottla storage restore {url} --data drill")), &["not empty", "[exit 4]"]);
+    check_has(&shell.run("ottla storage restore drill --at 1h"), &["needs the URL", "[exit 2]"]);
+    check_has(&shell.run("ottla storage check bucket"), &["no problems"]);
+    shell.check("find bucket/state -type f | xargs truncate -s -1", "");
+    check_has(&shell.run(&check), &["problem: ", "[exit 6]"]);
+}
+
+#[test]
+fn a_restore_that_would_open_secured_data_does_not_take_over() {
+    let site = Site::new();
+    let secured = ["--bucket", &site.url, "--listen=SASL_PLAINTEXT://127.0.0.1:0"];
+    let start = |args: &[&str]| Ottla::start_on(site.shell.dir.path(), &[&secured, args].concat());
+    start(&["--data=old", "--set=admin.password=secret", "--set=bucket.history.ms=7d"]).stop(Signal::TERM);
+    let objects = site.shell.run(OBJECTS);
+    site.check_refused(&["--bucket", &site.url, "--restore"], 2, "the data is secured");
+    assert_eq!(site.shell.run(OBJECTS), objects);
+    check_has(&start(&["--restore"]).stop_and_read(), &["bucket.history.ms=604800000 from an earlier start"]);
+}
+
+#[test]
+fn doctor_and_the_metrics_show_the_age_of_the_copy() {
+    let site = Site::new();
+    let web = site.with_orders();
+    let doctor = |broker: &Ottla| site.run(broker, "ottla doctor -o json || true");
+    assert!(eventually(|| doctor(&web.broker).contains("the copy in the bucket is up to date")));
+    check_has(&doctor(&web.broker), &["backup-on-same-disk"]);
+
+    site.run(&web.broker, "mv bucket away; echo scone | ottla produce orders");
+    assert!(eventually(|| status(&web)["lag_ms"].as_u64() > Some(1000)));
+    check_has(&doctor(&web.broker), &[" s behind"]);
+    let metrics = web.request("GET", "/metrics", &[], &[]).body_mut().read_to_string().unwrap();
+    let value = |name| metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
+    for name in [
+        "ottla_backup_lag_seconds",
+        "ottla_backup_lag_bytes",
+        r#"ottla_bucket_requests_total{operation="put"}"#,
+    ] {
+        assert!(value(name) > Some(1.0), "{name}: {metrics}");
+    }
+    for line in metrics.lines().filter_map(|line| line.strip_prefix("# HELP ottla_backup_")) {
+        check_has(
+            include_str!("../../../../docs/reference/metrics.md"),
+            &[&line.replacen(' ', "` | gauge | ", 1)],
+        );
+    }
+    site.run(&web.broker, "mv -T away bucket");
+    wait_for_copy(&web);
+
+    web.broker.stop(Signal::TERM);
+    check_has(&doctor(&Ottla::start(web.dir.path(), &[])), &["backup-off", &site.url]);
+    assert!(!doctor(&Ottla::start(web.dir.path(), &["--bucket", &site.url])).contains("backup-off"));
+}
+
+#[test]
+fn contradicting_settings_create_no_data() {
+    let site = Site::new();
+    let cluster = "--cluster=postgres://me@127.0.0.1:1/db";
+    for (args, text) in [
+        (&["--restore"][..], "add --bucket"),
+        (&["--bucket=/mnt/backup"], "file://"),
+        (&["--bucket", &site.url, "--set=bucket.restore.at=1"], "needs --restore"),
+        (&["--bucket", &site.url, "--set=bucket.max.lag.ms=5000"], "at least twice"),
+        (&[cluster, "--restore"], "restore its database"),
+        (&[cluster, "--set=bucket.url=file:///mnt/backup"], "for a single broker"),
+    ] {
+        site.check_refused(args, 2, text);
+    }
+    assert!(!site.shell.dir.path().join("ottla-data").exists());
+}

@@ -1,0 +1,126 @@
+//! Connects to the configured bucket, and opens a data directory that keeps its copy there.
+
+use std::{
+    env,
+    sync::{
+        Arc,
+        mpsc::{self, RecvTimeoutError},
+    },
+    thread,
+    time::Duration,
+};
+
+use ottla_storage::{
+    Disk, Objects,
+    conditions::{Case, Conditions},
+};
+use ottla_storage_bucket::{
+    Bucket, BucketOptions, CopyOptions, claims,
+    cuts::Target,
+    restore::{Progress, RestoreOptions},
+};
+use ottla_storage_local::{Environment, LocalStorage, Options};
+use ottla_storage_objects::{S3Options, open_bucket, open_bucket_or_folder};
+
+use crate::{
+    Error,
+    causes::{BACKUP_OFF, BACKUP_ON_SAME_DISK},
+    config::{Config, ConfigError, bucket::URL, cluster::BUCKET},
+    secured_data,
+};
+
+/// The time between two lines about a restore.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The bucket of a single broker or of a cluster, if there is one. Variables give its server and credentials.
+pub fn objects(config: &Config) -> Result<Option<Arc<dyn Objects>>, ConfigError> {
+    let (single, cluster) = (&config.settings.bucket, &config.settings.cluster);
+    let Some(url) = single.url.clone().or(cluster.bucket.clone()) else { return Ok(None) };
+    let texts = env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let uses_instance_role = single.uses_instance_role || cluster.uses_instance_role;
+    let options = S3Options { url, variables: texts.collect(), uses_instance_role };
+    let (setting, opened) = match single.url {
+        Some(_) => (URL, open_bucket_or_folder(&options)),
+        None => (BUCKET, open_bucket(&options)),
+    };
+    opened.map(Some).map_err(|error| config.fault("", setting, error))
+}
+
+/// The bucket of a single broker, if it has one. This sends no request.
+pub fn connect(config: &Config) -> Result<Option<Bucket>, Error> {
+    let settings = &config.settings;
+    let Some((url, objects)) = settings.bucket.url.as_ref().zip(objects(config)?) else { return Ok(None) };
+    let options = BucketOptions {
+        trusts_create: settings.bucket.is_unfenced,
+        ..BucketOptions::new(url, settings.memory.bucket)
+    };
+    Bucket::new(objects, options).map(Some).map_err(Error::System)
+}
+
+/// Opens the data directory, after a restore if the configuration asks for one. `authenticates` tells whether any listener does.
+pub(crate) fn open(
+    config: &mut Config,
+    bucket: Bucket,
+    authenticates: bool,
+    environment: Environment,
+    options: &Options,
+) -> Result<LocalStorage, Error> {
+    let settings = &config.settings.bucket;
+    if settings.restores && matches!(claims::bucket_of(&*environment.disk, &config.data), Ok(Some(_))) {
+        config.warnings.push(format!(
+            "--restore has done nothing, because {} already has the data. To restore again, move that directory away",
+            config.data.display()
+        ));
+    }
+    let copy = CopyOptions {
+        interval: settings.interval,
+        // The engine sets the history, because the stored settings may have a longer one than the configuration.
+        history: Duration::MAX,
+        max_lag: settings.lag_max,
+        ..CopyOptions::default()
+    };
+    let open =
+        |restore| ottla_storage_bucket::open(environment, &config.data, options, bucket, &copy, restore);
+    let (storage, _) = if settings.restores {
+        let restore = RestoreOptions {
+            target: settings.restore_at.map_or(Target::Newest, Target::At),
+            progress: Progress::default(),
+            approve: Some(Arc::new(secured_data::approval(config, authenticates))),
+        };
+        log_during(&restore.progress.clone(), || open(Some(restore)))?
+    } else {
+        open(None)?
+    };
+    Ok(storage)
+}
+
+/// Reports a start whose data has less protection than the operator may believe.
+pub(crate) fn report_risks(config: &Config, disk: &dyn Disk, conditions: &Conditions) {
+    let (cause, detail) = match (&config.settings.bucket.url, claims::bucket_of(disk, &config.data)) {
+        (Some(url), _) if claims::shares_file_system(&config.data, url) => {
+            (&BACKUP_ON_SAME_DISK, url.clone())
+        }
+        (None, Ok(Some(url))) => (&BACKUP_OFF, format!("its bucket is {url}")),
+        (None, Err(error)) => (&BACKUP_OFF, error.to_string()),
+        _ => return,
+    };
+    conditions.set(cause, vec![Case::of_broker(&detail)]);
+}
+
+fn log_during<T>(progress: &Progress, work: impl FnOnce() -> T) -> T {
+    let (running, ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        // Without its thread, the restore only logs no progress.
+        let _ = thread::Builder::new().name("progress".into()).spawn_scoped(scope, move || {
+            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let step = progress.to_string();
+                if !step.is_empty() {
+                    tracing::info!("{step}");
+                }
+            }
+        });
+        let _running = running;
+        work()
+    })
+}

@@ -1,0 +1,41 @@
+//! The settings of a single broker's bucket, where they depend on other settings.
+
+use super::{Config, ConfigError, Layer, Place, cluster};
+
+/// The setting with the bucket's URL.
+pub(crate) const URL: &str = "bucket.url";
+const RESTORE: &str = "bucket.restore";
+
+/// `--bucket` names a cluster's bucket if there is a database. Otherwise it sets [`URL`].
+pub(super) fn assign_flag(layers: &mut [Layer]) {
+    let database = layers.iter().flat_map(|it| &it.settings).rfind(|(name, _)| *name == cluster::DATABASE);
+    if database.is_none_or(|(_, url)| url.value.trim().is_empty()) {
+        for (name, given) in layers.iter_mut().flat_map(|it| &mut it.settings) {
+            if given.place == Place::Flag("--bucket") {
+                *name = URL;
+            }
+        }
+    }
+}
+
+/// Refuses settings that contradict each other.
+pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
+    let (bucket, is_cluster) = (&config.settings.bucket, cluster::database_url(&config.settings).is_some());
+    let (name, why) = if is_cluster && bucket.url.is_some() {
+        (URL, "this is for a single broker; a cluster takes its bucket from --bucket or cluster.bucket")
+    } else if bucket.restores && is_cluster {
+        (RESTORE, "--restore is for a single broker; to restore a cluster, restore its database")
+    } else if bucket.restores && bucket.url.is_none() {
+        (RESTORE, "a restore needs the bucket: add --bucket URL")
+    } else if bucket.restore_at.is_some() && !bucket.restores {
+        ("bucket.restore.at", "this needs --restore or bucket.restore=true")
+    } else if bucket.lag_max.is_some_and(|it| it < 2 * bucket.interval) {
+        (
+            "bucket.max.lag.ms",
+            "write at least twice bucket.interval.ms, or a healthy broker would refuse records",
+        )
+    } else {
+        return Ok(());
+    };
+    Err(config.fault("", name, why))
+}

@@ -1,0 +1,46 @@
+//! The settings of a single broker's copy in a bucket.
+
+use std::time::Duration;
+
+use ottla_records::TimestampMs;
+
+use crate::value::Values;
+
+/// The settings that begin with `bucket.`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BucketSettings {
+    /// `bucket.url`.
+    pub url: Option<String>,
+    /// `bucket.interval.ms`.
+    pub interval: Duration,
+    /// `bucket.history.ms`.
+    pub history: Duration,
+    /// `bucket.max.lag.ms`.
+    pub lag_max: Option<Duration>,
+    /// `bucket.instance.role`.
+    pub uses_instance_role: bool,
+    /// `bucket.unfenced`.
+    pub is_unfenced: bool,
+    /// `bucket.restore`.
+    pub restores: bool,
+    /// `bucket.restore.at`.
+    pub restore_at: Option<TimestampMs>,
+}
+
+impl BucketSettings {
+    pub(crate) fn of(values: &impl Values) -> Self {
+        let millis = |name| Duration::from_millis(values.number(name));
+        Self {
+            url: values.value("bucket.url").map(|it| it.to_string()).filter(|it| !it.is_empty()),
+            interval: millis("bucket.interval.ms"),
+            history: millis("bucket.history.ms"),
+            lag_max: values.value("bucket.max.lag.ms").map(|_| millis("bucket.max.lag.ms")),
+            uses_instance_role: values.boolean("bucket.instance.role"),
+            is_unfenced: values.boolean("bucket.unfenced"),
+            restores: values.boolean("bucket.restore"),
+            restore_at: values
+                .value("bucket.restore.at")
+                .map(|_| TimestampMs(values.number("bucket.restore.at"))),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The status of a single broker's copy in a bucket.
+
+use std::time::Duration;
+
+use ottla_records::TimestampMs;
+
+use crate::metrics::{BucketCall, BucketCalls};
+
+/// How far the copy in the bucket is behind, and the work for it since the broker started.
+#[derive(Clone, Debug, Default)]
+pub struct BackupStatus {
+    /// The age of the oldest change that the bucket may lack. It is zero if the bucket has everything.
+    /// `None` until this run of the broker has completed a copy.
+    pub lag: Option<Duration>,
+    /// The newest moment that this run has copied.
+    pub copied_at: Option<TimestampMs>,
+    /// The length of the batches that the bucket lacks.
+    pub uncopied_bytes: u64,
+    /// The length of the files that the broker has yet to download, for example after a restore.
+    pub download_bytes: u64,
+    /// The requests, in the order of [`BucketCall::ALL`].
+    pub calls: [BucketCalls; BucketCall::ALL.len()],
+}
