@@ -68,8 +68,9 @@ pub(crate) fn open(
 ) -> Result<LocalStorage, Error> {
     let settings = &config.settings.bucket;
     if settings.restores && matches!(claims::bucket_of(&*environment.disk, &config.data), Ok(Some(_))) {
+        let at = settings.restore_at.map_or("", |_| " The broker has NOT gone back to the time of --at.");
         config.warnings.push(format!(
-            "--restore has done nothing, because {} already has the data. To restore again, move that directory away",
+            "--restore has done nothing, because {} already has the data.{at} To restore again, move that directory away",
             config.data.display()
         ));
     }

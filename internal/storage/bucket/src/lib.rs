@@ -20,6 +20,8 @@ pub mod pieces;
 pub mod restore;
 mod source;
 
-pub use bucket::{BLOCK_BYTES, Bucket, BucketError, BucketOptions, Chunk, DataId, Downloads, Listing, Pending, Uploads};
+pub use bucket::{
+    BLOCK_BYTES, Bucket, BucketError, BucketOptions, Chunk, Downloads, Listing, Pending, Uploads,
+};
 pub use copier::{Copier, CopyOptions};
 pub use open::{OpenError, open};

@@ -21,6 +21,15 @@ pub static RETENTION_FAILS: Cause = Cause {
     command: None,
     ends_after: None,
 };
+pub static NOT_RENEWED: Cause = Cause {
+    code: "bucket-credentials-not-renewed",
+    severity: Severity::Warning,
+    what: "The broker cannot renew its credentials for the bucket.",
+    why: "It uses the last ones, which expire within minutes. Then all calls to the bucket fail.",
+    fix: "Check the service that issues them, such as the metadata service, the pod identity agent or STS.",
+    command: None,
+    ends_after: None,
+};
 pub static TOO_MANY_PRODUCERS: Cause = Cause {
     code: "too-many-producers",
     severity: Severity::Warning,

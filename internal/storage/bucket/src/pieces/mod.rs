@@ -24,7 +24,7 @@ use ottla_storage_local::{
         Capture, TailHold,
         files::{Coverage, FileGroup, Files},
     },
-    catalog::{Catalog, FileName, base_number},
+    catalog::{Catalog, CatalogChange, CatalogFile, FileName, base_number},
     formats::segment::Part,
 };
 use parking_lot::Mutex;
@@ -129,6 +129,13 @@ impl Pieces {
             *self.confirmed_layout.lock() = confirmed.is_ok().then_some(coverage.layout);
         }
         confirmed
+    }
+
+    /// Ends the copy of a local file, so that the file cannot be evicted before the next base has uploaded it again.
+    pub fn discard_copy(&self, claim: u64, file: &CatalogFile) -> io::Result<()> {
+        let mut progress = self.progress.lock();
+        progress.compared.remove(&file.name.log());
+        self.catalog.change(base_number(claim, progress.bases + 1), vec![CatalogChange::Replaced(file.id)])
     }
 
     /// Whether eviction waits for a base.

@@ -169,6 +169,12 @@ impl Catalog {
         self.write(|db| Ok(tables::remove(db)?))
     }
 
+    /// The next objects that are not released, in order.
+    pub fn used_after(&self, object: ObjectId, max: usize) -> io::Result<Vec<ObjectId>> {
+        let is_used = "(claim, object) > (?, ?) AND +released IS NULL ORDER BY claim, object";
+        self.read(move |db| queries::objects(db, is_used, key(object), max))
+    }
+
     /// Objects that neither this base nor a later one needs.
     pub fn released(&self, oldest_kept_base: u64, max: usize) -> io::Result<Vec<ObjectId>> {
         let base = i64::try_from(oldest_kept_base).unwrap_or(i64::MAX);

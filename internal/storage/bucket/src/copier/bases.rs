@@ -1,0 +1,180 @@
+//! The thread that decides when a base is due, uploads its files, and hands it to the cutter. Between bases, it deletes the expired
+//! history.
+
+use std::{mem, time::Duration};
+
+use ottla_storage::conditions::Case;
+
+use super::{
+    causes::LACKS_RECORDS,
+    history::History,
+    shared::{CopierState, CopyError, Handover, Shared, WholeState},
+    survey::Survey,
+};
+use crate::cuts::{Base, keys::STATE, writer::StreamWriter};
+
+/// How often the thread looks whether eviction waits for a base.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause after a failure doubles from the first to the second.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// A restore needs a request for each cut.
+const CHAIN_CUTS_MAX: u64 = 256;
+/// A whole database keeps rows that were deleted later. So an outdated one is replaced at this age.
+const STATE_AGE_MAX: Duration = Duration::from_hours(24);
+
+struct BaseMaker<'a> {
+    shared: &'a Shared,
+    claim: u64,
+    history: History<'a>,
+    state: Option<UploadedState>,
+    next_state_part: u64,
+    /// The number of the last request that the present base answers.
+    request: u64,
+    /// When the last base has ended, or proved unnecessary.
+    checked_at: Duration,
+    /// Zero if the last base has succeeded.
+    retry_pause: Duration,
+}
+
+struct UploadedState {
+    whole: WholeState,
+    at: Duration,
+    /// The length of the changed pages in all later bases. `None` until there is such a base.
+    repeated_bytes: Option<u64>,
+}
+
+pub(super) fn run(shared: &Shared) {
+    drop(shared.wait(Duration::MAX, &|state| state.is_reachable));
+    let Some(claim) = shared.claim.get() else { return };
+    let mut maker = BaseMaker {
+        shared,
+        claim: claim.number(),
+        history: History::new(shared, claim),
+        state: None,
+        next_state_part: 0,
+        request: 0,
+        checked_at: Duration::ZERO,
+        retry_pause: Duration::ZERO,
+    };
+    let has_work = |state: &mut CopierState| match state.handover {
+        Handover::None => state.bases.is_pending(),
+        Handover::Offered(..) | Handover::Taken => false,
+        Handover::Done(_) => true,
+    };
+    let (mut survey, mut pause) = (Survey::new(shared, claim), Duration::ZERO);
+    while shared.wait(pause, &has_work).is_some() {
+        survey.step();
+        maker.step();
+        // This also runs while bases fail, because the bucket may be full.
+        maker.history.step();
+        pause = POLL_INTERVAL;
+    }
+}
+
+impl BaseMaker<'_> {
+    fn step(&mut self) {
+        let mut state = self.shared.state.lock();
+        if matches!(state.handover, Handover::Offered(..) | Handover::Taken) {
+            return;
+        }
+        let (handover, request) = (mem::take(&mut state.handover), state.bases.asked);
+        drop(state);
+        if let Handover::Done(base) = handover {
+            let outcome = base.and_then(|base| self.complete(base).map_err(|error| error.to_string()));
+            self.publish(outcome.err());
+        } else if request > self.request || self.is_due() {
+            self.request = request;
+            if let Err(error) = self.offer() {
+                self.publish(Some(error.to_string()));
+            }
+        }
+    }
+
+    fn is_due(&mut self) -> bool {
+        let (Shared { options, pieces, .. }, now) = (self.shared, self.shared.now());
+        let CopierState { chain, is_reachable, do_cuts_fail, lacks_objects, .. } = *self.shared.state.lock();
+        let waited = now - self.checked_at;
+        if !is_reachable || waited < self.retry_pause {
+            return false;
+        }
+        let Some(chain) = chain.filter(|_| self.retry_pause.is_zero()) else { return true };
+        let is_long = chain.cuts >= CHAIN_CUTS_MAX || chain.bytes >= options.base_bytes.max(1);
+        if is_long || lacks_objects || pieces.is_base_wanted() || self.shared.is_far_behind() {
+            return true;
+        }
+        if waited < options.base_interval {
+            return false;
+        }
+        self.checked_at = now;
+        let is_state_outdated =
+            self.state.as_ref().is_some_and(|it| it.repeated_bytes.is_some() && it.is_old(now));
+        // If cuts cannot read a batch, a base may get past it.
+        chain.cuts > 0 || do_cuts_fail || is_state_outdated || pieces.is_base_due()
+    }
+
+    fn offer(&mut self) -> Result<(), CopyError> {
+        let state = self.whole_state()?;
+        let prepared = Box::new(self.shared.pieces.prepare(self.claim)?);
+        self.shared.change(|it| it.handover = Handover::Offered(prepared, state));
+        Ok(())
+    }
+
+    /// Each base repeats the pages since the whole database. A new one is uploaded when these have cost as much.
+    fn whole_state(&mut self) -> Result<WholeState, CopyError> {
+        let (capture, now) = (&self.shared.capture, self.shared.now());
+        if self.shared.state.lock().lacks_objects {
+            self.state = None;
+        }
+        if let Some(state) = &mut self.state {
+            let repeated = state.repeated_bytes.get_or_insert_default();
+            *repeated += capture.state_bytes(Some(state.whole.version));
+            if *repeated < capture.state_bytes(None) && !state.is_old(now) {
+                return Ok(state.whole.clone());
+            }
+        }
+        let mut stream = StreamWriter::new(&self.shared.bucket, STATE, self.claim, &mut self.next_state_part);
+        let version = capture.whole_state(&mut |pages| Ok(stream.write(&pages.into())?));
+        if let (Err(CopyError::Capture(_)), Some(state)) = (&version, &mut self.state) {
+            // A page may be damaged on the disk, and the earlier upload has it intact.
+            (state.at, state.repeated_bytes) = (now, Some(0));
+            return Ok(state.whole.clone());
+        }
+        let whole = WholeState { version: version?, parts: stream.finish()? };
+        self.state = Some(UploadedState { whole: whole.clone(), at: now, repeated_bytes: None });
+        Ok(whole)
+    }
+
+    /// The cutter has confirmed this base.
+    fn complete(&mut self, base: Base) -> Result<(), CopyError> {
+        let (Shared { pieces, conditions, .. }, number) = (self.shared, base.catalog);
+        self.history.add(base);
+        pieces.confirmed(number)?;
+        let damaged = Vec::from_iter(pieces.damaged_files()?.iter().map(ToString::to_string));
+        if damaged.is_empty() {
+            conditions.clear(&LACKS_RECORDS, "files");
+        } else {
+            conditions.raise(&LACKS_RECORDS, Case::new("files", &damaged.join(", ")));
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self, failure: Option<String>) {
+        self.checked_at = self.shared.now();
+        self.retry_pause = match failure {
+            Some(_) => (self.retry_pause * 2).clamp(RETRY_PAUSES.0, RETRY_PAUSES.1),
+            None => Duration::ZERO,
+        };
+        self.shared.report("copying files", failure.as_ref());
+        self.shared.change(|state| {
+            state.do_bases_fail = failure.is_some();
+            state.lacks_objects &= failure.is_some();
+            state.bases.answer(self.request, failure);
+        });
+    }
+}
+
+impl UploadedState {
+    fn is_old(&self, now: Duration) -> bool {
+        now - self.at >= STATE_AGE_MAX
+    }
+}

@@ -1,0 +1,139 @@
+//! Deletes from the bucket what no kept moment needs. No other code deletes a part of the copy.
+//!
+//! A base and its cuts expire together, when the next base is older than the history. So the newest ones never expire. All deletions
+//! follow from the oldest kept base, which belongs to this claim or an earlier one. So a later claim's objects are safe, and a
+//! deletion also completes all interrupted ones.
+
+use std::time::Duration;
+
+use ottla_storage::Clock;
+use ottla_storage_local::catalog::ObjectId;
+
+use super::{
+    shared::{CopyError, Shared},
+};
+use crate::{
+    bucket::BucketError,
+    claims::Claim,
+    cuts::{
+        self, Base, CutId,
+        keys::{self, BASES, CUTS, PARTS, STATE},
+    },
+};
+
+/// The most keys in memory.
+const KEYS_MAX: usize = 1000;
+/// A deletion needs a few listings. So the next one waits for a hundredth of the history, but at most this long.
+const PAUSE_MAX: Duration = Duration::from_mins(15);
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+pub(super) struct History<'a> {
+    shared: &'a Shared,
+    claim: &'a Claim,
+    /// Oldest first, each with the monotonic time since which this run knows it.
+    kept: Vec<(Base, Duration)>,
+    knows_earlier_claims: bool,
+    paused_until: Duration,
+}
+
+impl<'a> History<'a> {
+    pub(super) fn new(shared: &'a Shared, claim: &'a Claim) -> Self {
+        Self { shared, claim, kept: Vec::new(), knows_earlier_claims: false, paused_until: Duration::ZERO }
+    }
+
+    /// The base must be confirmed.
+    pub(super) fn add(&mut self, base: Base) {
+        self.kept.push((base, self.shared.now()));
+    }
+
+    /// Makes no request unless something is due.
+    pub(super) fn step(&mut self) {
+        if self.shared.now() < self.paused_until {
+            return;
+        }
+        let outcome = if self.knows_earlier_claims { self.expire() } else { self.list_bases() };
+        if outcome.is_err() {
+            self.paused_until = self.shared.now() + RETRY_PAUSE;
+        }
+        self.shared.report("deleting old moments", outcome.err().as_ref());
+    }
+
+    fn list_bases(&mut self) -> Result<(), CopyError> {
+        let (bases, now) = (cuts::bases(&self.shared.bucket)?, self.shared.now());
+        let earlier = bases.into_iter().filter(|base| base.cut.id.claim < self.claim.number());
+        self.kept.splice(..0, earlier.map(|base| (base, now)));
+        self.knows_earlier_claims = true;
+        Ok(())
+    }
+
+    fn expire(&mut self) -> Result<(), CopyError> {
+        let history = self.shared.state.lock().history;
+        let Some(expired) = self.count_expired(history) else { return Ok(()) };
+        self.delete_before(&self.kept[expired].0)?;
+        self.kept.drain(..expired);
+        self.paused_until = self.shared.now() + (history / 100).min(PAUSE_MAX);
+        Ok(())
+    }
+
+    fn count_expired(&self, history: Duration) -> Option<usize> {
+        let time = &self.shared.time;
+        let (now, wall, mut expired) = (time.monotonic(), time.wall(), None);
+        // The judge believes a downtime of a few days after an hour. If the clock is ahead instead, that would cost the whole history.
+        let trusted = time.now_for_age(history).0.min(wall.0 - self.shared.doubt_at_start);
+        let old = trusted.saturating_sub(history.as_millis().try_into().unwrap_or(i64::MAX));
+        for (earlier, (base, known_at)) in self.kept.iter().enumerate().skip(1) {
+            // Nobody can set the monotonic clock, so it also ends the bases of a clock that was ahead.
+            if base.cut.time.0 <= old || now - *known_at >= history {
+                expired = Some(earlier);
+            } else if base.cut.time <= wall {
+                break;
+            }
+        }
+        expired
+    }
+
+    fn delete_before(&self, oldest: &Base) -> Result<(), CopyError> {
+        let (bucket, catalog) = (&self.shared.bucket, self.shared.pieces.catalog());
+        let CutId { claim, number } = oldest.cut.id;
+        self.claim.confirm()?;
+        self.delete_while(BASES, Some(&oldest.key()), &|id| id > (!claim, !number))?;
+        // A takeover claims, and then looks for its base. So either it misses that head, or this broker sees its claim.
+        self.claim.confirm()?;
+        for (folder, first_kept) in
+            [(CUTS, number), (PARTS, oldest.cut.parts.start), (STATE, oldest.state.start)]
+        {
+            self.delete_while(folder, None, &|id| id < (claim, first_kept))?;
+        }
+        loop {
+            let objects = catalog.released(oldest.catalog, KEYS_MAX)?;
+            if objects.is_empty() {
+                return Ok(());
+            }
+            bucket.delete(&Vec::from_iter(objects.iter().copied().map(ObjectId::key)))?;
+            catalog.forget(&objects)?;
+        }
+    }
+
+    /// `is_expired` gets the first two numbers of each key.
+    fn delete_while(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+        is_expired: &dyn Fn((u64, u64)) -> bool,
+    ) -> Result<(), BucketError> {
+        let (bucket, mut expired) = (&self.shared.bucket, Vec::new());
+        for key in bucket.list(folder, after) {
+            let key = key?;
+            let Some(&[claim, number, ..]) = keys::numbers(folder, &key).as_deref() else { continue };
+            if !is_expired((claim, number)) {
+                break;
+            }
+            expired.push(key);
+            if expired.len() == KEYS_MAX {
+                bucket.delete(&expired)?;
+                expired.clear();
+            }
+        }
+        bucket.delete(&expired)
+    }
+}

@@ -1,0 +1,218 @@
+//! Keeps the copy in the bucket up to date, on two threads.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `cutter` | the thread that cuts in each interval |
+//! | `bases` | the thread that uploads files meanwhile |
+//! | `history` | deletes expired moments, on that second thread |
+//! | `survey` | finds missing and unknown objects, on that thread too |
+//! | `shared` | the options, and the state of both threads |
+
+mod bases;
+mod causes;
+mod cutter;
+mod history;
+mod shared;
+mod survey;
+
+use std::{
+    fmt, io, mem,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    sync::{Arc, OnceLock},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use ottla_storage::{
+    BackupStatus, Clock,
+    conditions::{Case, causes::NOT_RENEWED},
+};
+use ottla_storage_local::{AttachedBackup, Environment, LocalStorage, remote::RemoteFiles};
+use parking_lot::{Condvar, Mutex};
+
+pub use self::shared::CopyOptions;
+use self::{
+    causes::BEHIND,
+    shared::{CopierState, Requests, Shared},
+};
+use crate::{bucket::Bucket, claims::Claim, cuts::CutId, pieces::Pieces};
+
+/// A condition begins when the copy is older than the interval plus this.
+const LAG_TOLERANCE: Duration = Duration::from_mins(1);
+
+/// A handle to the copier of a storage. The copier ends with that storage.
+pub struct Copier {
+    shared: Arc<Shared>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+/// The storage's own handle.
+struct Attachment {
+    copier: Arc<Copier>,
+    /// Remote files use it too.
+    bucket: Bucket,
+    remote: Option<Arc<RemoteFiles>>,
+}
+
+impl Copier {
+    /// Without a `claim`, it takes one as soon as the bucket answers. The end of the storage cancels `bucket`.
+    pub(crate) fn start(
+        storage: &mut LocalStorage,
+        (environment, dir): (Environment, &Path),
+        bucket: Bucket,
+        claim: Option<Claim>,
+        options: &CopyOptions,
+    ) -> io::Result<Arc<Self>> {
+        let (own_bucket, time) = (bucket.child(), storage.logs().time().clone());
+        let shared = Arc::new(Shared {
+            options: options.clone(),
+            claim: claim.map_or_else(OnceLock::new, OnceLock::from),
+            capture: storage.capture(),
+            pieces: Pieces::new(storage, own_bucket.clone()),
+            bucket: own_bucket,
+            doubt_at_start: time.wall().0 - time.now_for_age(Duration::from_hours(1)).0,
+            time,
+            conditions: storage.logs().conditions().clone(),
+            faults: environment.faults.clone(),
+            state: Mutex::new(CopierState { history: options.history, ..CopierState::default() }),
+            changed: Condvar::new(),
+        });
+        shared.set_complete_at(shared.now());
+        let copier = Arc::new(Self { shared, threads: Mutex::default() });
+        let remote = storage.logs().remote_files();
+        storage.attach(Arc::new(Attachment { copier: copier.clone(), bucket, remote }));
+        let directory = (environment, dir.to_owned());
+        copier.spawn("bucket-cuts", Box::new(move |shared| cutter::run(shared, &directory)))?;
+        copier.spawn("bucket-bases", Box::new(bases::run))?;
+        Ok(copier)
+    }
+
+    /// Waits until a confirmed cut has all earlier changes, or until an attempt fails.
+    pub fn cut_now(&self) -> Result<CutId, String> {
+        self.copy(false, Duration::MAX)
+    }
+
+    /// Like [`cut_now`](Self::cut_now), but adds a base.
+    pub fn base_now(&self) -> Result<CutId, String> {
+        self.copy(true, Duration::MAX)
+    }
+
+    /// Whether another broker has taken the bucket over.
+    pub fn is_replaced(&self) -> bool {
+        self.shared.state.lock().is_replaced
+    }
+
+    /// Ends the threads without a last cut, as a crash would.
+    pub fn abandon(&self) {
+        self.shared.stop();
+        let threads = mem::take(&mut *self.threads.lock());
+        threads.into_iter().for_each(|thread| drop(thread.join()));
+    }
+
+    fn copy(&self, wants_base: bool, limit: Duration) -> Result<CutId, String> {
+        let deadline = self.shared.now().saturating_add(limit);
+        self.ask(|state| &mut state.cuts, deadline)?;
+        if wants_base || self.shared.state.lock().chain.is_none() {
+            self.ask(|state| &mut state.bases, deadline)?;
+        }
+        self.shared.state.lock().last.map(|(id, _)| id).ok_or_else(|| "there is no cut yet".into())
+    }
+
+    fn ask(&self, requests: fn(&mut CopierState) -> &mut Requests, deadline: Duration) -> Result<(), String> {
+        let number = self.shared.change(|state| {
+            requests(state).asked += 1;
+            requests(state).asked
+        });
+        let is_answered = |state: &mut CopierState| requests(state).answered >= number;
+        let limit = deadline.saturating_sub(self.shared.now());
+        let mut state = self.shared.wait(limit, &is_answered).ok_or("the copier has stopped")?;
+        if !is_answered(&mut state) {
+            return Err("the upload takes too long".into());
+        }
+        requests(&mut state).failure.clone().map_or(Ok(()), Err)
+    }
+
+    fn spawn(&self, name: &'static str, body: Box<dyn FnOnce(&Shared) + Send>) -> io::Result<()> {
+        let shared = self.shared.clone();
+        let thread = thread::Builder::new().name(name.into()).spawn(move || {
+            if catch_unwind(AssertUnwindSafe(|| body(&shared))).is_err() {
+                (shared.faults)(&format!("the thread {name} has panicked"));
+                shared.stop();
+            }
+        })?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+}
+
+impl AttachedBackup for Attachment {
+    fn status(&self) -> BackupStatus {
+        let shared = &self.copier.shared;
+        let has_changes = shared.capture.has_commits();
+        let CopierState { last, complete_at, is_reachable, lacks_objects, .. } = *shared.state.lock();
+        let age = shared.now().saturating_sub(complete_at);
+        BackupStatus {
+            // A bucket that does not answer may have lost the copy.
+            lag: last
+                .filter(|_| !lacks_objects)
+                .map(|_| if has_changes || !is_reachable { age } else { Duration::ZERO }),
+            copied_at: last.map(|(_, time)| time),
+            uncopied_bytes: shared.capture.uncopied_bytes(),
+            download_bytes: self.remote.as_ref().map_or(0, |remote| remote.download_bytes()),
+            calls: self.bucket.calls(),
+        }
+    }
+
+    fn measure_conditions(&self) {
+        let shared = &self.copier.shared;
+        let CopierState { last, complete_at, .. } = *shared.state.lock();
+        let age = shared.now().saturating_sub(complete_at);
+        let behind = (age > shared.options.interval.saturating_add(LAG_TOLERANCE)).then(|| {
+            let what =
+                if last.is_some() { "it was last complete" } else { "it has not caught up since the start" };
+            Case::of_broker(&format_args!("{what} {} s ago", age.as_secs()))
+        });
+        shared.conditions.set(&BEHIND, Vec::from_iter(behind));
+        let renewal = self.bucket.renewal_failure().map(|why| Case::of_broker(&why));
+        shared.conditions.set(&NOT_RENEWED, Vec::from_iter(renewal));
+    }
+
+    fn set_history(&self, history: Duration) {
+        self.copier.shared.state.lock().history = history;
+    }
+
+    fn close(&self) {
+        let shared = &self.copier.shared;
+        if !shared.bucket.is_cancelled()
+            && shared.capture.has_changes()
+            && let Err(why) = self.copier.copy(false, shared.options.stop_limit)
+        {
+            // No condition: the broker is stopping.
+            tracing::warn!(
+                why,
+                "the bucket lacks the last changes: keep this disk, and the next start copies them"
+            );
+        }
+        self.end();
+    }
+}
+
+impl Attachment {
+    fn end(&self) {
+        self.bucket.cancel();
+        self.copier.abandon();
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+impl fmt::Debug for Copier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Copier").field("claim", &self.shared.claim).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,207 @@
+//! The options of the copier, and the state that its threads share.
+
+use std::{
+    fmt::Display,
+    io,
+    ops::Range,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use ottla_records::TimestampMs;
+use ottla_storage::{
+    Clock, TimeJudge,
+    conditions::{Case, Conditions},
+};
+use ottla_storage_local::{
+    FaultHandler,
+    capture::{Capture, CaptureError, StateVersion},
+};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use thiserror::Error;
+
+use super::causes::FAILS;
+use crate::{
+    bucket::{Bucket, BucketError},
+    claims::{Claim, ClaimError},
+    cuts::{Base, CutId},
+    pieces::{Pieces, PiecesError, PreparedBase},
+};
+
+#[derive(Clone, Debug)]
+pub struct CopyOptions {
+    /// The time between two cuts (`bucket.interval.ms`).
+    pub interval: Duration,
+    /// How far a restore can go back (`bucket.history.ms`).
+    pub history: Duration,
+    /// Writes are refused if the copy is older than this (`bucket.max.lag.ms`).
+    pub max_lag: Option<Duration>,
+    /// A base is due after this time, if anything has changed.
+    pub base_interval: Duration,
+    /// A base is due when the cuts since the last one have this length.
+    pub base_bytes: u64,
+    /// How long a stop waits for its last cut.
+    pub stop_limit: Duration,
+}
+
+impl Default for CopyOptions {
+    fn default() -> Self {
+        Self {
+            interval: Duration::from_secs(5),
+            history: Duration::from_hours(24),
+            max_lag: None,
+            base_interval: Duration::from_mins(15),
+            base_bytes: 256 << 20,
+            stop_limit: Duration::from_secs(10),
+        }
+    }
+}
+
+#[derive(Debug, Error)]
+pub(super) enum CopyError {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
+    #[error(transparent)]
+    Capture(#[from] CaptureError),
+    #[error(transparent)]
+    Pieces(#[from] PiecesError),
+    #[error("cannot use the list of copied files: {0}")]
+    Catalog(#[from] io::Error),
+}
+
+pub(super) struct Shared {
+    pub(super) options: CopyOptions,
+    /// A stop cancels it.
+    pub(super) bucket: Bucket,
+    /// Empty until the bucket has answered.
+    pub(super) claim: OnceLock<Claim>,
+    pub(super) capture: Capture,
+    pub(super) pieces: Pieces,
+    pub(super) time: Arc<TimeJudge>,
+    /// The milliseconds by which the judge doubted the clock at the start.
+    pub(super) doubt_at_start: i64,
+    pub(super) conditions: Conditions,
+    pub(super) faults: FaultHandler,
+    pub(super) state: Mutex<CopierState>,
+    pub(super) changed: Condvar,
+}
+
+#[derive(Default)]
+pub(super) struct CopierState {
+    pub(super) history: Duration,
+    /// `None` while only a base can continue the copy: at the start, and after a gap.
+    pub(super) chain: Option<ChainSize>,
+    pub(super) handover: Handover,
+    /// The last confirmed cut of this run.
+    pub(super) last: Option<(CutId, TimestampMs)>,
+    /// The monotonic time at which the bucket last had everything. Before the first base, that of the start.
+    pub(super) complete_at: Duration,
+    /// Whether the cutter's last requests have succeeded.
+    pub(super) is_reachable: bool,
+    /// Whether the bucket has lost objects that the next base replaces.
+    pub(super) lacks_objects: bool,
+    pub(super) do_cuts_fail: bool,
+    pub(super) do_bases_fail: bool,
+    pub(super) cuts: Requests,
+    pub(super) bases: Requests,
+    pub(super) is_stopped: bool,
+    pub(super) is_replaced: bool,
+}
+
+/// The cuts since the last base.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ChainSize {
+    pub(super) cuts: u64,
+    pub(super) bytes: u64,
+}
+
+/// The way of a base to the cutter, and back.
+#[derive(Default)]
+pub(super) enum Handover {
+    #[default]
+    None,
+    Offered(Box<PreparedBase>, WholeState),
+    Taken,
+    Done(Result<Base, String>),
+}
+
+/// A state database in the bucket.
+#[derive(Clone)]
+pub(super) struct WholeState {
+    pub(super) version: StateVersion,
+    pub(super) parts: Range<u64>,
+}
+
+/// Numbered requests to a thread. Only an attempt that begins after a request answers it.
+#[derive(Default)]
+pub(super) struct Requests {
+    pub(super) asked: u64,
+    pub(super) answered: u64,
+    pub(super) failure: Option<String>,
+}
+
+impl Requests {
+    pub(super) fn is_pending(&self) -> bool {
+        self.answered < self.asked
+    }
+
+    pub(super) fn answer(&mut self, number: u64, failure: Option<String>) {
+        if number > self.answered {
+            (self.answered, self.failure) = (number, failure);
+        }
+    }
+}
+
+impl Shared {
+    pub(super) fn now(&self) -> Duration {
+        self.time.monotonic()
+    }
+
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut CopierState) -> T) -> T {
+        let result = change(&mut self.state.lock());
+        self.changed.notify_all();
+        result
+    }
+
+    /// Waits until `is_ready` holds, or for at most `limit`. Returns `None` after a stop.
+    pub(super) fn wait(
+        &self,
+        limit: Duration,
+        is_ready: &dyn Fn(&mut CopierState) -> bool,
+    ) -> Option<MutexGuard<'_, CopierState>> {
+        let mut state = self.state.lock();
+        self.changed.wait_while_for(&mut state, |state| !state.is_stopped && !is_ready(state), limit);
+        Some(state).filter(|state| !state.is_stopped)
+    }
+
+    /// Whether so much is uncopied, as after an outage, that it should be uploaded only once: for a base.
+    pub(super) fn is_far_behind(&self) -> bool {
+        self.capture.uncopied_bytes() > self.options.base_bytes.max(CopyOptions::default().base_bytes)
+    }
+
+    /// Notes that the bucket has all changes up to this monotonic time.
+    pub(super) fn set_complete_at(&self, at: Duration) {
+        self.state.lock().complete_at = at;
+        if let Some(lag) = self.options.max_lag {
+            self.capture.refuse_writes_after(at.saturating_add(lag));
+        }
+    }
+
+    /// Shows the outcome of one kind of work as a condition.
+    pub(super) fn report(&self, work: &str, failure: Option<&impl Display>) {
+        match failure {
+            None => self.conditions.clear(&FAILS, work),
+            Some(_) if self.bucket.is_cancelled() => {}
+            Some(failure) => self.conditions.raise(&FAILS, Case::new(work, failure)),
+        }
+    }
+
+    /// Makes both threads end soon.
+    pub(super) fn stop(&self) {
+        self.change(|state| state.is_stopped = true);
+        self.bucket.cancel();
+        self.pieces.stop();
+    }
+}
