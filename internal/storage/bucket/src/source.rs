@@ -7,7 +7,7 @@ use ottla_storage_local::{
     remote::{ObjectSource, PendingRead, RemoteError, RemoteOptions},
 };
 
-use crate::bucket::{Bucket, BucketError, DataId};
+use crate::bucket::{Bucket, BucketError};
 
 /// A consumer gets its error well before its request times out, which takes 30 s by default.
 const READ_LIMIT: Duration = Duration::from_secs(10);
@@ -17,8 +17,8 @@ pub(crate) fn remote_options(bucket: &Bucket) -> RemoteOptions {
 }
 
 impl ObjectSource for Bucket {
-    fn start_read(&self, ObjectId { claim, number }: ObjectId, range: Range<u64>) -> PendingRead {
-        let pending = Self::start_read(self, &DataId { claim, number }.key(), range);
+    fn start_read(&self, object: ObjectId, range: Range<u64>) -> PendingRead {
+        let pending = Self::start_read(self, &object.key(), range);
         Box::new(move || {
             pending.wait().map_err(|error| match error {
                 BucketError::Missing(_) | BucketError::Damaged(_) => RemoteError::Damaged(error.to_string()),

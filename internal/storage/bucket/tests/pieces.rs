@@ -17,7 +17,7 @@ use ottla_records::{
 };
 use ottla_simulator::simulate;
 use ottla_storage::{CleanerPace, Clock, Compaction, LogSettings, Produced, Stamp, Storage};
-use ottla_storage_bucket::{Bucket, DataId, cuts::Target, pieces::Pieces};
+use ottla_storage_bucket::{Bucket, cuts::Target, pieces::Pieces};
 use ottla_storage_local::{
     STATE_FILE, Sorting, StateDb,
     capture::files::{FileError, FileGroup, FileReader},
@@ -75,7 +75,7 @@ impl<'a> Run<'a> {
         let mut bytes = file.content.unwrap_or_default();
         for piece in self.catalog.pieces(file.id, 0, usize::MAX).unwrap() {
             bytes.extend_from_slice(
-                &self.bucket.read(&key(piece.object), piece.at..piece.at + piece.len).unwrap(),
+                &self.bucket.read(&piece.object.key(), piece.at..piece.at + piece.len).unwrap(),
             );
         }
         assert_eq!(bytes.len() as u64, file.len, "{name}");
@@ -85,12 +85,12 @@ impl<'a> Run<'a> {
     /// Deletes the released objects, and checks that all others are in use.
     fn sweep(&self) {
         let released = self.catalog.released(u64::MAX, usize::MAX).unwrap();
-        self.bucket.delete(&Vec::from_iter(released.iter().copied().map(key))).unwrap();
+        self.bucket.delete(&Vec::from_iter(released.iter().copied().map(ObjectId::key))).unwrap();
         self.catalog.forget(&released).unwrap();
         let pieces =
             self.rows().into_iter().flat_map(|it| self.catalog.pieces(it.id, 0, usize::MAX).unwrap());
         assert_eq!(
-            BTreeSet::from_iter(pieces.map(|it| key(it.object))),
+            BTreeSet::from_iter(pieces.map(|it| it.object.key())),
             self.machine.sim.keys().into_iter().collect()
         );
     }
@@ -107,10 +107,6 @@ impl<'a> Run<'a> {
             );
         }
     }
-}
-
-fn key(ObjectId { claim, number }: ObjectId) -> String {
-    DataId { claim, number }.key()
 }
 
 /// Appends records of 8 kB with five keys.

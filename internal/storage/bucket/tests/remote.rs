@@ -9,7 +9,7 @@ use ottla_storage::{
     BucketCall, CleanerPace, Clock, Compaction, LogSettings, ReadError, ReadRequest, Storage, Tiering,
     TimeQuery,
 };
-use ottla_storage_bucket::{DataId, cuts::Target};
+use ottla_storage_bucket::cuts::Target;
 use ottla_storage_local::{LocalStorage, LocalStorageError, Sorting};
 
 use crate::harness::{Machine, Store, batch, block_on, pass_seconds};
@@ -79,7 +79,7 @@ fn objects_of(store: &Store, suffix: &str) -> Vec<String> {
     let catalog = store.storage.catalog();
     let files = catalog.files().map(Result::unwrap).filter(|file| file.name.to_string().ends_with(suffix));
     let pieces = files.flat_map(|file| catalog.pieces(file.id, 0, 100).unwrap());
-    pieces.map(|piece| DataId { claim: piece.object.claim, number: piece.object.number }.key()).collect()
+    pieces.map(|piece| piece.object.key()).collect()
 }
 
 #[test]

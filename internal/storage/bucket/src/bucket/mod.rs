@@ -6,7 +6,6 @@
 //! - A write that has failed may still take effect. So callers never use its key for other bytes.
 
 mod blocks;
-mod data_id;
 mod requests;
 mod streams;
 
@@ -35,7 +34,6 @@ use tokio::{
 use self::requests::{Requests, no_answer};
 pub use self::{
     blocks::BLOCK_BYTES,
-    data_id::DataId,
     streams::{Chunk, Downloads, Listing, Uploads},
 };
 

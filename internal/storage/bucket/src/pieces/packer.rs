@@ -5,7 +5,7 @@ use std::{io, mem};
 use ottla_storage_local::catalog::{Catalog, CatalogChange, FileId, ObjectId, Piece};
 use thiserror::Error;
 
-use crate::bucket::{Bucket, BucketError, DataId, Uploads};
+use crate::bucket::{Bucket, BucketError, Uploads};
 
 /// A failed upload costs at most this many objects.
 const UNRECORDED_OBJECTS: usize = 16;
@@ -129,10 +129,6 @@ impl<'a> Packer<'a> {
 
     fn store(&mut self, object: ObjectId, bytes: Vec<u8>) -> Result<(), BucketError> {
         self.changes.push(CatalogChange::Stored(object, bytes.len() as u64));
-        self.uploads.write(&key(object), bytes.into())
+        self.uploads.write(&object.key(), bytes.into())
     }
-}
-
-pub(super) fn key(ObjectId { claim, number }: ObjectId) -> String {
-    DataId { claim, number }.key()
 }

@@ -11,7 +11,7 @@ use ottla_storage_local::{
     catalog::{Catalog, CatalogFile, ObjectId, Piece},
 };
 
-use super::packer::{Packer, PiecesError, key};
+use super::packer::{Packer, PiecesError};
 use crate::bucket::{Bucket, BucketError};
 
 /// An object waits this long for its other pieces to expire. The rest of a day is left for the work.
@@ -110,7 +110,7 @@ fn read(
             return Ok(Some(bytes));
         }
     }
-    match bucket.read(&key(piece.object), piece.at..piece.at + piece.len) {
+    match bucket.read(&piece.object.key(), piece.at..piece.at + piece.len) {
         Err(BucketError::Missing(_) | BucketError::Damaged(_)) => Ok(None),
         read => Ok(Some(read?.into())),
     }

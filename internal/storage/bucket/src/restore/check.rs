@@ -5,18 +5,18 @@ use std::{collections::HashSet, fmt, fs, path::Path};
 use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use ottla_storage_local::{
-    catalog::Catalog,
+    catalog::{Catalog, ObjectId},
     formats::{backup_marks::UNFINISHED_STATE, state::AdoptingDb},
 };
 
 use super::{
-    download::{each_piece, object_of},
+    download::each_piece,
     error::RestoreError,
     moment::read_chain,
     progress::{Progress, Unit},
 };
 use crate::{
-    bucket::{Bucket, BucketError, DataId},
+    bucket::{Bucket, BucketError},
     claims::check_kind,
     cuts::{Base, Chain, ChainError, Item, bases, show_time},
 };
@@ -63,7 +63,7 @@ struct BucketCheck<'a> {
     report: &'a mut dyn FnMut(&str),
     checked: Checked,
     /// The data objects, each with the newest base that needs it.
-    objects: SortedMap<DataId, &'a Base>,
+    objects: SortedMap<ObjectId, &'a Base>,
     /// Many bases can have the same problem.
     reported: HashSet<String>,
 }
@@ -98,7 +98,7 @@ impl<'a> BucketCheck<'a> {
                 self.problem(format!("{} was damaged before it was copied", file.name));
             }
             each_piece(&catalog, &file, &mut |piece| {
-                self.objects.insert(object_of(&piece), base);
+                self.objects.insert(piece.object, base);
                 Ok(())
             })?;
         }

@@ -21,7 +21,7 @@ use super::{
     error::{RestoreError, failed},
     progress::Step,
 };
-use crate::bucket::{BLOCK_BYTES, Bucket, BucketError, DataId, Pending};
+use crate::bucket::{BLOCK_BYTES, Bucket, BucketError, Pending};
 
 /// The most requests at a time. Only small pieces reach this number.
 const REQUESTS_MAX: usize = 16;
@@ -69,7 +69,7 @@ impl Download<'_> {
                     {
                         self.finish(oldest)?;
                     }
-                    let answer = bucket.start_read(&object_of(&piece).key(), range_of(&piece));
+                    let answer = bucket.start_read(&piece.object.key(), range_of(&piece));
                     running.push_back(Request { target: target.clone(), piece, answer });
                 }
                 Ok(())
@@ -108,7 +108,7 @@ impl Download<'_> {
     }
 
     fn read(&self, piece: &Piece) -> Result<Bytes, BucketError> {
-        let read = || self.bucket.read(&object_of(piece).key(), range_of(piece));
+        let read = || self.bucket.read(&piece.object.key(), range_of(piece));
         let mut answers = (1..REPEATS).map(|_| read());
         answers.find(|it| !matches!(it, Err(BucketError::Unavailable(_)))).unwrap_or_else(read)
     }
@@ -146,10 +146,6 @@ pub(super) fn each_piece(
         at += len;
     }
     Ok(())
-}
-
-pub(super) fn object_of(piece: &Piece) -> DataId {
-    DataId { claim: piece.object.claim, number: piece.object.number }
 }
 
 fn range_of(piece: &Piece) -> Range<u64> {

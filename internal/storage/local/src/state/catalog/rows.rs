@@ -36,6 +36,23 @@ pub struct ObjectId {
     pub number: u64,
 }
 
+impl ObjectId {
+    /// The common beginning of these objects' keys in the bucket.
+    pub const PREFIX: &str = "data";
+
+    /// Its key. Keys have the same order as ids.
+    pub fn key(self) -> String {
+        format!("{}/{:016x}/{:016x}", Self::PREFIX, self.claim, self.number)
+    }
+
+    /// The object that has this key.
+    pub fn parse(key: &str) -> Option<Self> {
+        let mut numbers = key.split('/').skip(1).map(|text| u64::from_str_radix(text, 16).ok());
+        let id = Self { claim: numbers.next()??, number: numbers.next()?? };
+        (id.key() == key).then_some(id)
+    }
+}
+
 /// The copy of a file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CatalogFile {
