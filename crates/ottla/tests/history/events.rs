@@ -141,11 +141,13 @@ pub struct History {
     events: Mutex<Vec<Event>>,
     /// It gets the length of the history as a mark after each event.
     disk: Option<SimDisk>,
+    /// From this length on, the clients pause between their steps. That keeps the history short while a test waits.
+    pub slow_from: Mutex<Option<usize>>,
 }
 
 impl History {
     pub fn on_disk(events: Vec<Event>, disk: &SimDisk) -> Self {
-        Self { events: Mutex::new(events), disk: Some(disk.clone()) }
+        Self { events: Mutex::new(events), disk: Some(disk.clone()), ..Self::default() }
     }
 
     pub fn record(&self, event: Event) {

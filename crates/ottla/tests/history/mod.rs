@@ -2,10 +2,12 @@
 //!
 //! `docs/internals/history-checker.md` has the rules, and the variables that make a run longer.
 
+mod bucket;
 mod check;
 mod cluster;
 mod connection;
 mod consumer;
+mod each_cut;
 mod each_step;
 mod events;
 mod machine;

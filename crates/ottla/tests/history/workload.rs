@@ -79,6 +79,9 @@ pub fn load(target: Target<'_>, history: &History, dice: &Dice, events: usize, c
                         Err(Failure::Disconnected) => break,
                         outcome => outcome.unwrap(),
                     }
+                    if history.slow_from.lock().is_some_and(|from| history.len() >= from) {
+                        thread::park_timeout(Duration::from_millis(dice.below(100) as u64));
+                    }
                 }
             }));
         }

@@ -29,6 +29,7 @@ use super::{
     http,
 };
 use crate::history::{
+    bucket::Moment,
     connection::{Connection, Failure, Outcome, Target},
     events::Isolation,
     run::Dice,
@@ -76,41 +77,71 @@ struct Visit<'a> {
 
 impl World {
     /// Runs the clients during `faults`, lets them finish all records, and checks the history.
-    pub fn run(brokers: &[SocketAddr], http: &[SocketAddr], dice: &Dice, faults: impl FnOnce(&Self)) {
-        let world = &Self::default();
+    pub fn run(brokers: &[SocketAddr], http: &[SocketAddr], dice: &Dice, faults: impl FnOnce(&Self)) -> Self {
+        let world = Self::default();
         prepare(&mut Target { cluster: brokers, ..Target::new(brokers[0]) }.connect()).unwrap();
         world.set_brokers(brokers);
         world.set_http(http);
+        world.run_clients(dice, || {
+            faults(&world);
+            world.await_progress(dice);
+        });
+        assert!(
+            world.state.lock().events.iter().any(|event| matches!(event, Event::Dead(_))),
+            "no record has died"
+        );
+        world
+    }
+
+    /// Finishes all records on a broker that was restored from this moment of the history, and checks that history.
+    pub fn finish_from(&self, moment: Moment, broker: SocketAddr, dice: &Dice) {
+        let mut events = self.state.lock().events[..moment.possible].to_vec();
+        // The cut may lack the later writes and confirmations, but it may have any answer that was sent.
+        let later = events.split_off(moment.certain);
+        events.extend(later.into_iter().filter(|event| matches!(event, Event::Answering(..))));
+        let state = Mutex::new(State { brokers: vec![broker], events, ..State::default() });
+        let copy = |counter: &AtomicU64| AtomicU64::new(counter.load(Ordering::Relaxed));
+        let world = Self {
+            state,
+            last_id: copy(&self.last_id),
+            last_member: copy(&self.last_member),
+            ..Self::default()
+        };
+        world.run_clients(dice, || world.await_confirmations(100));
+    }
+
+    pub fn history_len(&self) -> usize {
+        self.state.lock().events.len()
+    }
+
+    fn run_clients(&self, dice: &Dice, faults: impl FnOnce()) {
         thread::scope(|scope| {
-            let _end = End(world);
+            let _end = End(self);
             let clients = [Visit::produce as fn(_, &_) -> _]
                 .into_iter()
                 .chain([Visit::work as _; MEMBERS])
                 .chain([Visit::work_over_http as _; HTTP_WORKERS]);
             for (client, dice) in clients.map(|it| (it, Dice::new(dice.seed()))) {
                 scope.spawn(move || {
-                    while !world.is_over.load(Ordering::Relaxed) {
-                        if world.visit(&dice).and_then(|visit| client(visit, &dice)).is_err() {
+                    while !self.is_over.load(Ordering::Relaxed) {
+                        if self.visit(&dice).and_then(|visit| client(visit, &dice)).is_err() {
                             thread::park_timeout(Duration::from_millis(5));
                         }
-                        world.pause();
+                        self.pause();
                     }
                 });
             }
-            faults(world);
-            world.await_progress(dice);
-            world.is_ending.store(true, Ordering::Relaxed);
+            faults();
+            self.is_ending.store(true, Ordering::Relaxed);
             let mut position = 0;
             let is_sound = eventually(|| {
-                world.pause();
-                let _ = world.visit(dice).and_then(|mut visit| visit.read_letters(&mut position));
-                check(&world.state.lock().events).is_empty()
+                self.pause();
+                let _ = self.visit(dice).and_then(|mut visit| visit.read_letters(&mut position));
+                check(&self.state.lock().events).is_empty()
             });
-            assert!(is_sound, "{:?}", check(&world.state.lock().events));
+            assert!(is_sound, "{:?}", check(&self.state.lock().events));
         });
-        let events = &world.state.lock().events;
-        assert_eq!(check(events), []);
-        assert!(events.iter().any(|event| matches!(event, Event::Dead(_))), "no record has died");
+        assert_eq!(check(&self.state.lock().events), []);
     }
 
     /// Without brokers, the clients wait.
@@ -135,12 +166,16 @@ impl World {
 
     pub fn await_progress(&self, dice: &Dice) {
         let over_http = self.state.lock().confirmed_over_http;
-        let goal = self.state.lock().confirmed + 100 + dice.below(300);
-        assert!(eventually(|| self.state.lock().confirmed >= goal), "the members get no further");
+        self.await_confirmations(100 + dice.below(300));
         assert!(
             eventually(|| self.state.lock().confirmed_over_http > over_http),
             "the HTTP workers get no further"
         );
+    }
+
+    fn await_confirmations(&self, count: usize) {
+        let goal = self.state.lock().confirmed + count;
+        assert!(eventually(|| self.state.lock().confirmed >= goal), "the members get no further");
     }
 
     /// The lock keeps the broker alive. After its death, another program may have the port.

@@ -15,6 +15,7 @@ use rustix::process::Signal;
 
 use self::clients::World;
 use super::{
+    bucket,
     machine::{Durability, Machine, check_sealing},
     run::Dice,
 };
@@ -89,6 +90,25 @@ fn cut_power(options: &Options) {
             }
         });
         check_sealing(options, has_sealed || machine.unwrap().stop().has_sealed());
+    });
+}
+
+#[test]
+fn restores_of_each_cut() {
+    simulate(1, |seed| {
+        let (dice, mut moments) = (&Dice::new(seed), Vec::new());
+        let setup = Setup { settings: &["http.listen=127.0.0.1:0"], ..Setup::default() };
+        let site = bucket::Site { options: Machine::new(Durability::Fsync).options, setup, dice };
+        let host = site.start();
+        let world = World::run(&[host.broker.address()], &[host.broker.http_address()], dice, |world| {
+            world.set_pause_ms(20);
+            world.await_progress(dice);
+            moments = host.cut_at_random(dice, &|| world.history_len());
+        });
+        for moment in moments {
+            println!("{moment:?}");
+            world.finish_from(moment, site.restore(&host.store, moment.cut).broker.address(), dice);
+        }
     });
 }
 
