@@ -122,6 +122,8 @@ struct State {
     waiting: usize,
     /// The free space that the disk reports, in bytes.
     free: u64,
+    /// If set, the named files cannot grow beyond this many bytes together.
+    size: Option<u64>,
     is_full: bool,
     /// The time of the last change that every file reports.
     modified: TimestampMs,
@@ -192,6 +194,7 @@ impl SimDisk {
             slow: None,
             waiting: 0,
             free: SIZE,
+            size: None,
             is_full: false,
             modified: TimestampMs(i64::MAX),
             discarded: None,
@@ -233,6 +236,11 @@ impl SimDisk {
     /// Lets all writes fail for lack of space, as on a file system that never overwrites in place, or ends that.
     pub fn set_full(&self, is_full: bool) {
         self.state.lock().is_full = is_full;
+    }
+
+    /// Gives the disk a size. It then reports its real free space, and refuses writes that do not fit.
+    pub fn set_size(&self, bytes: u64) {
+        self.state.lock().size = Some(bytes);
     }
 
     /// Sets the free space that the disk reports. Writes succeed regardless.
@@ -313,6 +321,16 @@ impl fmt::Debug for SimDisk {
 }
 
 impl State {
+    fn len_of(&self, inode: Inode) -> u64 {
+        self.image.contents.get(&inode).map_or(0, |content| content.len() as u64)
+    }
+
+    /// The free bytes and the size, if the disk has a size.
+    fn limited_space(&self) -> Option<(u64, u64)> {
+        let used = || self.image.names.values().flatten().map(|inode| self.len_of(*inode)).sum();
+        self.size.map(|size| (size.saturating_sub(used()), size))
+    }
+
     fn is_below(&self, inode: Inode, dir: &Path) -> bool {
         self.image.names.iter().any(|(path, node)| *node == Some(inode) && path.starts_with(dir))
     }
@@ -544,7 +562,8 @@ impl Disk for SimDisk {
     }
 
     fn space(&self, _path: &Path) -> io::Result<(u64, u64)> {
-        Ok((self.state.lock().free, SIZE))
+        let state = self.state.lock();
+        Ok(state.limited_space().unwrap_or((state.free, SIZE)))
     }
 }
 
@@ -596,6 +615,9 @@ impl DiskFile for SimFile {
         let len = data.len();
         let op = Op::Write { inode: self.inode, at, data, durable };
         let mut state = self.disk.state.lock();
+        if state.limited_space().is_some_and(|(free, _)| at + len as u64 > state.len_of(self.inode) + free) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let pace = state.pace(self.inode, len);
         if !pace.is_zero() {
             self.disk.released.wait_for(&mut state, pace);

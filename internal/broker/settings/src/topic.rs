@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_records::{Compression, Level, LogId, TimestampType};
-use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW};
+use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW, Tiering};
 
 use crate::{
     DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_QUEUES,
@@ -11,6 +11,7 @@ use crate::{
     change::{ENTRY_BYTES, Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
     table::{BROKER, Setting, TOPIC},
+    tiering::{self, DELETE_ON_DISABLE, LOCAL_BYTES, LOCAL_MS, TIERING_ENABLE, TieringChange},
     validation::{VALIDATION_SETTINGS, Validation},
     value::{Value, Values},
 };
@@ -52,10 +53,14 @@ pub struct EffectiveTopicSettings {
     pub retention_bytes: Option<u64>,
     /// `retention.ms`. `None` if nothing is deleted, like `retention_bytes`.
     pub retention_age: Option<Duration>,
+    /// The broker's `log.retention.paused`. The logs then get neither limit.
+    pub is_retention_paused: bool,
     /// Whether old records may be deleted: `cleanup.policy` has `delete`.
     pub deletes_old_records: bool,
     /// Set if `cleanup.policy` has `compact`. Records must then have keys.
     pub compaction: Option<Compaction>,
+    /// Set if `remote.storage.enable` is true, and the topic is not compacted.
+    pub tiering: Option<Tiering>,
     /// `errors.deadletterqueue.group.enable`.
     pub takes_dead_letters: bool,
     /// `schedule.target`.
@@ -110,6 +115,28 @@ impl TopicSettings {
         Err(SettingError::Invalid { name: SCHEDULE_TARGET, value: topic.into(), demand })
     }
 
+    /// Checks the settings of tiered storage, which replace those of `old`.
+    pub fn check_tiering(
+        &self,
+        old: &Self,
+        broker: &BrokerSettings,
+        has_bucket: bool,
+    ) -> Result<(), SettingError> {
+        let change = TieringChange {
+            was_tiered: old.is_on(TIERING_ENABLE),
+            is_tiered: self.is_on(TIERING_ENABLE),
+            is_compacted: Resolved { topic: self, broker }.is_compacted(),
+            delete_on_disable: self.given(DELETE_ON_DISABLE),
+        };
+        change.check(has_bucket)
+    }
+
+    /// Whether the change from `old` deletes the records that are only in the bucket. The settings alone never do, because
+    /// all topics have such records after a restore.
+    pub fn deletes_remote_records(&self, old: &Self) -> bool {
+        old.is_on(TIERING_ENABLE) && !self.is_on(TIERING_ENABLE) && self.is_on(DELETE_ON_DISABLE)
+    }
+
     /// The name of the topic's view, if the topic is ordered.
     pub fn view_name(&self) -> Option<&str> {
         self.text(ORDER_VIEW)
@@ -122,7 +149,11 @@ impl TopicSettings {
 
     /// Whether the topic's scheduled records get the same partitions in the target.
     pub fn schedule_keeps_partitions(&self) -> bool {
-        self.given(SCHEDULE_KEEP_PARTITION) == Some(&Value::Boolean(true))
+        self.is_on(SCHEDULE_KEEP_PARTITION)
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        self.given(name) == Some(&Value::Boolean(true))
     }
 
     fn text(&self, name: &str) -> Option<&str> {
@@ -214,10 +245,11 @@ impl TopicSettings {
             timestamp_type: if append_time { TimestampType::AppendTime } else { TimestampType::CreateTime },
             timestamp_before_max_ms: values.number("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: values.number("message.timestamp.after.max.ms"),
-            compaction: (values.has("cleanup.policy", "compact") && self.viewed_name().is_none())
-                .then(|| values.compaction()),
+            compaction: values.is_compacted().then(|| values.compaction()),
+            tiering: tiering::of(&values).filter(|_| !values.is_compacted()),
             retention_bytes: limit("retention.bytes"),
             retention_age: limit("retention.ms").map(Duration::from_millis),
+            is_retention_paused: broker.is_retention_paused,
             deletes_old_records,
             takes_dead_letters: values.boolean(DEAD_LETTERS_ENABLE),
             schedule_target: super::queues::text(&values, SCHEDULE_TARGET),
@@ -245,6 +277,11 @@ impl TopicSettings {
             if own_before[index] >= before[index] && own_after[index] < after[index] {
                 given.insert(name, Value::Number(i64::try_from(after[index]).unwrap_or(-1)));
             }
+        }
+        // The view is as large as its topic, so it would not fit on the disk either.
+        if new.0.is_on(TIERING_ENABLE) && !old.0.is_on(TIERING_ENABLE) {
+            let names = [TIERING_ENABLE, LOCAL_BYTES, LOCAL_MS].into_iter();
+            given.extend(names.filter_map(|name| Some((name, new.0.given(name)?.clone()))));
         }
         // Without a limit of its own, the view would still lose records to `log.retention.disk.percent`.
         let deletes = [old, new].map(|(settings, broker)| settings.resolve(broker).deletes_old_records);
@@ -276,15 +313,7 @@ impl TopicSettings {
         if self.given(DECOMPRESSED_MAX).is_some_and(|given| Some(given) != unlimited().as_ref()) {
             return Err(SettingError::MissingProtection { name: DECOMPRESSED_MAX.into() });
         }
-        let name = "remote.storage.enable";
-        match self.given(name) {
-            Some(value @ Value::Boolean(true)) => Err(SettingError::Invalid {
-                name,
-                value: value.to_string(),
-                demand: "must be false, there is no tiered storage".into(),
-            }),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Compaction would remove the records without keys, which the view's topic accepts. So a view does not inherit its policy
@@ -338,9 +367,10 @@ impl EffectiveTopicSettings {
             segment_bytes: self.segment_bytes,
             segment_age: Duration::from_millis(self.segment_ms - earlier),
             index_interval_bytes: self.index_interval_bytes,
-            retention_bytes: self.retention_bytes,
-            retention_age: self.retention_age,
+            retention_bytes: self.retention_bytes.filter(|_| !self.is_retention_paused),
+            retention_age: self.retention_age.filter(|_| !self.is_retention_paused),
             compaction: self.compaction,
+            tiering: self.tiering,
             kept_from: is_held.then_some(ottla_records::Offset(0)),
             is_expendable: self.deletes_old_records && !is_held,
         }
@@ -382,6 +412,10 @@ pub(crate) struct Resolved<'a> {
 }
 
 impl Resolved<'_> {
+    fn is_compacted(&self) -> bool {
+        self.has("cleanup.policy", "compact") && self.topic.viewed_name().is_none()
+    }
+
     fn compaction(&self) -> Compaction {
         let millis = |name| Duration::from_millis(self.number(name));
         Compaction {
@@ -520,11 +554,6 @@ mod tests {
                 Some("0"),
                 "invalid value \"0\" for compression.gzip.level: must be from 1 to 9, or -1",
             ),
-            (
-                "remote.storage.enable",
-                Some("true"),
-                "invalid value \"true\" for remote.storage.enable: must be false, there is no tiered storage",
-            ),
             ("retention.ms", Some("-2"), "invalid value \"-2\" for retention.ms: must be at least -1"),
             (
                 "segment.bytes",
@@ -611,6 +640,42 @@ mod tests {
         assert_eq!(topic(&[]).resolve(&broker).compression, level(Compression::Lz4, 5));
         let own_level = topic(&[("compression.lz4.level", "1")]);
         assert_eq!(own_level.resolve(&broker).compression, level(Compression::Lz4, 1));
+    }
+
+    #[test]
+    fn tiering_needs_a_bucket_and_ends_only_on_purpose() {
+        let (on, off) = ((TIERING_ENABLE, "true"), (TIERING_ENABLE, "false"));
+        let (deleting, keeping) = ((DELETE_ON_DISABLE, "true"), (DELETE_ON_DISABLE, "false"));
+        for (old, new, has_bucket, expected) in [
+            (&[][..], &[on][..], true, Ok(false)),
+            (&[], &[on], false, Err("--bucket")),
+            (&[on], &[on, ("retention.ms", "1")], false, Ok(false)),
+            (&[on], &[], false, Ok(false)),
+            (&[on], &[on, ("cleanup.policy", "compact,delete")], true, Err("compacted")),
+            (&[on], &[], true, Err("only in the bucket")),
+            (&[on], &[off, keeping], true, Ok(false)),
+            (&[on], &[off, deleting], true, Ok(true)),
+            (&[on], &[on, deleting], true, Ok(false)),
+            (&[], &[off, deleting, (LOCAL_MS, "9"), ("retention.ms", "1")], true, Ok(false)),
+        ] {
+            let (old, new) = (topic(old), topic(new));
+            match (new.check_tiering(&old, &broker(&[]), has_bucket), expected) {
+                (Ok(()), Ok(deletes)) => assert_eq!(new.deletes_remote_records(&old), deletes, "{new:?}"),
+                (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),
+                other => panic!("{old:?} to {new:?}: {other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_view_becomes_tiered_with_its_topic() {
+        let broker = broker(&[("log.local.retention.ms", "5")]);
+        let old = topic(&[]).of_view("t", 2, &broker);
+        let new = topic(&[(TIERING_ENABLE, "true"), (LOCAL_BYTES, "7")]).of_view("t", 2, &broker);
+        let expected =
+            Tiering { local_bytes: Some(7), local_age: Some(Duration::from_millis(5)), is_paused: false };
+        assert_eq!(old.resolve(&broker).tiering, None);
+        assert_eq!(old.following((&old, &broker), (&new, &broker)).resolve(&broker).tiering, Some(expected));
     }
 
     #[test]

@@ -26,7 +26,7 @@ use ottla_records::{
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{AbortedSearch, Compaction, DiskFile, LogMemory, LogTraffic, OpenTransaction};
+use crate::{AbortedSearch, Compaction, DiskFile, LogMemory, LogTraffic, OpenTransaction, Tiering, Tiers};
 
 /// The settings of a topic that its logs use.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +51,8 @@ pub struct LogSettings {
     pub is_expendable: bool,
     /// Set if `cleanup.policy` has `compact`.
     pub compaction: Option<Compaction>,
+    /// Set if `remote.storage.enable` is true. A compacted log is never tiered.
+    pub tiering: Option<Tiering>,
 }
 
 impl LogSettings {
@@ -74,6 +76,7 @@ impl Default for LogSettings {
             kept_from: None,
             is_expendable: false,
             compaction: None,
+            tiering: None,
         }
     }
 }
@@ -439,6 +442,16 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
 
     /// The length of its records in bytes.
     fn size(&self) -> u64;
+
+    /// Where its records are. `None` unless the storage is a data directory.
+    fn tiers(&self) -> Option<Tiers> {
+        None
+    }
+
+    /// Its size without the segments that are only in a single broker's bucket.
+    fn local_size(&self) -> u64 {
+        self.size().saturating_sub(self.tiers().map_or(0, |tiers| tiers.remote_bytes))
+    }
 
     fn traffic(&self) -> &LogTraffic;
 

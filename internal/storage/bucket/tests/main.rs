@@ -7,6 +7,7 @@ mod harness;
 mod healing;
 mod history;
 mod pieces;
+mod recent_damage;
 mod remote;
 mod restore;
 mod survey;

@@ -32,7 +32,18 @@ struct State {
     step_bytes: u64,
     /// `None` without a limit for the whole disk.
     segment_sizes: Option<SegmentSizes>,
+    /// `None` without a bucket.
+    tiered: Option<TieredGrowth>,
     stopped: bool,
+}
+
+/// How logs may grow, so that eviction keeps up with them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TieredGrowth {
+    /// The growth that causes a check of the used space.
+    pub(crate) step_bytes: u64,
+    /// The largest segment of a tiered log.
+    pub(crate) segment_bytes: u32,
 }
 
 /// The work of the retention thread.
@@ -63,7 +74,7 @@ impl RetentionQueue {
     pub(crate) fn add_growth(&self, bytes: u64) {
         let mut state = self.state.lock();
         state.grown_bytes += bytes;
-        if state.grown_bytes > state.step_bytes {
+        if state.grown_bytes > state.tiered.map_or(u64::MAX, |it| it.step_bytes).min(state.step_bytes) {
             (state.grown_bytes, state.disk) = (0, true);
             self.wake.notify_one();
         }
@@ -75,8 +86,20 @@ impl RetentionQueue {
         (state.step_bytes, state.segment_sizes) = (step_bytes, segment_sizes);
     }
 
+    pub(crate) fn limit_tiered_growth(&self, growth: TieredGrowth) {
+        self.state.lock().tiered = Some(growth);
+    }
+
     /// The size at which a log with these settings begins a new segment.
     pub(crate) fn segment_bytes(&self, log: &LocalLog, settings: &LogSettings) -> u32 {
+        if settings.tiering.is_some() {
+            return self
+                .state
+                .lock()
+                .tiered
+                .map_or(u32::MAX, |it| it.segment_bytes)
+                .min(settings.segment_bytes);
+        }
         let sizes = self.state.lock().segment_sizes.filter(|_| is_expendable(settings));
         sizes.map_or(u32::MAX, |sizes| sizes.of_log(log.size())).min(settings.segment_bytes)
     }
@@ -134,15 +157,15 @@ pub(crate) struct RetentionSchedule {
     pub(crate) queue: Arc<RetentionQueue>,
     interval: Duration,
     last: Duration,
-    /// Whether there is a limit for the whole disk.
-    has_disk_limit: bool,
+    /// Whether there is a limit for the whole disk, or a bucket.
+    watches_disk: bool,
     last_disk: Duration,
 }
 
 impl RetentionSchedule {
     /// Requests a check of all logs once in each `interval`.
-    pub(crate) fn new(queue: Arc<RetentionQueue>, interval: Duration, has_disk_limit: bool) -> Self {
-        Self { queue, interval, last: Duration::ZERO, has_disk_limit, last_disk: Duration::ZERO }
+    pub(crate) fn new(queue: Arc<RetentionQueue>, interval: Duration, watches_disk: bool) -> Self {
+        Self { queue, interval, last: Duration::ZERO, watches_disk, last_disk: Duration::ZERO }
     }
 
     /// Requests the checks that are due at `now`.
@@ -151,14 +174,15 @@ impl RetentionSchedule {
             self.last = now;
             self.queue.check_all();
         }
-        if self.has_disk_limit && now >= self.last_disk + DISK_INTERVAL {
+        if self.watches_disk && now >= self.last_disk + DISK_INTERVAL {
             self.last_disk = now;
             self.queue.check_disk();
         }
     }
 }
 
-/// Whether the limit may delete records of a log with these settings.
+/// Whether the limit may delete records of a log with these settings. In a tiered log, it would free nothing until it had deleted
+/// all evicted records.
 pub(crate) fn is_expendable(settings: &LogSettings) -> bool {
-    settings.is_expendable && settings.kept_from.is_none()
+    settings.is_expendable && settings.kept_from.is_none() && settings.tiering.is_none()
 }

@@ -1,8 +1,8 @@
 //! Which settings a topic takes along.
 
 use ottla_engine::settings::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, TOPIC, TopicSettings, VALIDATION_SETTINGS,
-    WAIT_FOR_QUEUES, topic_default,
+    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, TIERING_ENABLE, TOPIC, TopicSettings,
+    VALIDATION_SETTINGS, WAIT_FOR_QUEUES, topic_default,
 };
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
 
@@ -35,6 +35,9 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
         match TopicSettings::validate(
             kept.iter().chain([(name, value)]).map(|(name, value)| (name, Some(value))),
         ) {
+            Ok(valid) if name == TIERING_ENABLE && valid.to_stored()[name] == "true" => {
+                job.note(&format!("{topic}: dropped {name}=true; set it again on a broker with --bucket"));
+            }
             // A view would lack the old records, and a schedule would deliver them all.
             Ok(valid) if ![ORDER_TOPIC, ORDER_VIEW, SCHEDULE_TARGET].contains(&&**name) => {
                 kept = valid.to_stored()
@@ -75,6 +78,7 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
             name if VALIDATION_SETTINGS.contains(&name) => {
                 "Apache Kafka does not have; it validates no schemas"
             }
+            TIERING_ENABLE if value == "true" => "needs a plugin for remote storage",
             "min.insync.replicas" if value != "1" => "needs several brokers",
             _ => return true,
         };

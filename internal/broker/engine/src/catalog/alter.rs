@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_storage::StateStoreError;
+use ottla_storage::{StateStoreError, log_deletion};
 
 use super::{AddPartitionsError, AlterError, Catalog};
 use crate::{
@@ -23,7 +23,7 @@ impl Catalog {
         let topic = topics.named(name).ok_or(AlterError::Unknown)?;
         let mut given = topic.given.changed(changes)?;
         given.refuse_own_target(name)?;
-        self.check_brokers_know(&topic.given, &given)?;
+        self.check_supported(&topic.given, &given)?;
         if let Some(ordered) = topics.viewed_by(topic) {
             given = given.or_retention_of(&self.first_view_settings(
                 ordered,
@@ -38,16 +38,38 @@ impl Catalog {
         if self.is_protected(topic.id) {
             return Err(AlterError::Internal);
         }
+        // This comes first, because the storage downloads the records of a topic that is not tiered.
+        if given.deletes_remote_records(&topic.given) {
+            self.delete_remote_records(topic).await?;
+        }
         Ok(self.extend_view_retention(topic, &given, topic.partitions.len()).await?
             && self.replace_settings(topic, given).await?)
     }
 
-    /// A broker of release 0.3 would ignore the newer settings, and could not start again with them.
-    pub(super) fn check_brokers_know(
+    /// Moves the start of each log past the segments that are only in the bucket.
+    async fn delete_remote_records(&self, topic: &Topic) -> Result<(), StateStoreError> {
+        let deletions = Vec::from_iter(topic.partitions.iter().filter_map(|log| {
+            Some((
+                log,
+                log.bounds().log_start,
+                self.env.storage.delete_records(log, log.tiers()?.local_start),
+            ))
+        }));
+        for (log, start, deletion) in deletions {
+            let end = deletion.await.map_err(|error| StateStoreError::Failed(error.to_string().into()))?;
+            log_deletion(&log.name(), start..end, "remote.log.delete.on.disable");
+        }
+        Ok(())
+    }
+
+    /// Checks that the storage and all brokers support a topic's new settings.
+    pub(super) fn check_supported(
         &self,
         old: &TopicSettings,
         new: &TopicSettings,
     ) -> Result<(), SettingError> {
+        new.check_tiering(old, &self.env.settings(), self.env.storage.backup().is_some())?;
+        // A broker of release 0.3 would ignore the newer settings, and could not start again with them.
         for name in [WAIT_FOR_QUEUES, SCHEDULE_KEEP_PARTITION] {
             if let (None, Some(value)) = (old.given(name), new.given(name))
                 && self.env.ownership.is_in_touch()

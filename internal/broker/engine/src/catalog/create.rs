@@ -150,7 +150,7 @@ impl Catalog {
         let given = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
         let settings = TopicSettings::validate(given)?;
         settings.refuse_own_target(&request.name)?;
-        self.check_brokers_know(&TopicSettings::default(), &settings)?;
+        self.check_supported(&TopicSettings::default(), &settings)?;
         let partitions = match request.partitions {
             None => self.env.settings().num_partitions,
             Some(wanted) => match u32::try_from(wanted) {

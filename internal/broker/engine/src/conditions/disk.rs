@@ -56,7 +56,7 @@ fn few_bytes(monitor: &Monitor, &DataDir { ref path, free_bytes, total_bytes }: 
     // Internal topics must keep their records.
     let sizes = || {
         let ordinary = topics.all().filter(|it| !it.name.starts_with('_'));
-        ordinary.flat_map(|topic| topic.partitions.iter().map(|log| (log.size(), &*topic.name)))
+        ordinary.flat_map(|topic| topic.partitions.iter().map(|log| (log.local_size(), &*topic.name)))
     };
     let held: u64 = sizes().map(|(size, _)| size).sum();
     let detail = format!(
@@ -68,7 +68,9 @@ fn few_bytes(monitor: &Monitor, &DataDir { ref path, free_bytes, total_bytes }: 
     let case = Case::new(&path.to_string_lossy(), &detail);
     // Deleting records helps only if they take a real share of the disk.
     let Some((size, topic)) = sizes().max().filter(|_| held > total_bytes / 10) else { return Some(case) };
-    let words = format!("ottla config set --topic={topic} retention.bytes={}", size / 2);
+    let is_tiered = topics.named(topic).is_some_and(|it| it.settings.tiering.is_some());
+    let setting = if is_tiered { "local.retention.bytes" } else { "retention.bytes" };
+    let words = format!("ottla config set --topic={topic} {setting}={}", size / 2);
     Some(case.with_command(CommandKind::Client, words).naming(Named::Topic(topic.into())))
 }
 

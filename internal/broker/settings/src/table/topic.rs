@@ -106,15 +106,16 @@ pub static TOPIC: &[Setting] = &[
     topic("local.retention.bytes", Kind::Long, "-2")
         .valid(Valid::AtLeast(-2))
         .broker(&["log.local.retention.bytes"])
-        .stored_only()
-        .doc("The maximum size of a tiered partition on the local disk. There is no tiered storage."),
+        .doc(
+            "How many bytes of a tiered partition stay on the disk. With a negative value, segments stay until \
+             the disk needs their space.",
+        ),
     topic("local.retention.ms", Kind::Long, "-2")
         .valid(Valid::AtLeast(-2))
         .broker(&["log.local.retention.ms"])
-        .stored_only()
         .doc(
-            "How long the segments of a tiered partition stay on the local disk. There is no tiered \
-             storage.",
+            "How long the segments of a tiered partition stay on the disk, in milliseconds. With a negative \
+             value, they stay until the disk needs their space.",
         ),
     topic("max.compaction.lag.ms", Kind::Long, FOREVER)
         .valid(Valid::AtLeast(1))
@@ -189,20 +190,17 @@ pub static TOPIC: &[Setting] = &[
     topic("remote.copy.lag.bytes", Kind::Long, "-1")
         .valid(Valid::AtLeast(-1))
         .stored_only()
-        .doc("Delays the copying of segments to remote storage. There is no tiered storage."),
+        .doc("Kafka delays the upload of segments by this much. Ottla copies all records at once."),
     topic("remote.copy.lag.ms", Kind::Long, "0")
         .valid(Valid::AtLeast(-1))
         .stored_only()
-        .doc("Delays the copying of segments to remote storage. There is no tiered storage."),
+        .doc("Kafka delays the upload of segments by this much. Ottla copies all records at once."),
     topic("remote.log.copy.disable", Kind::Boolean, "false")
-        .stored_only()
-        .doc("Whether a tiered topic stops copying data to remote storage. There is no tiered storage."),
+        .doc("Whether a tiered topic keeps all further segments on the disk. The bucket still gets its copy."),
     topic("remote.log.delete.on.disable", Kind::Boolean, "false")
-        .stored_only()
-        .doc("Whether remote data is deleted when tiering is disabled. There is no tiered storage."),
+        .doc("Whether turning tiering off deletes the records that are only in the bucket, or downloads them."),
     topic("remote.storage.enable", Kind::Boolean, "false")
-        .stored_only()
-        .doc("Whether the topic uses tiered storage. There is no tiered storage, so `true` is refused."),
+        .doc("Whether old segments may leave the disk, and stay only in the bucket. Needs `bucket.url`."),
     topic("retention.bytes", Kind::Long, "-1").broker(&["log.retention.bytes"]).doc(
         "The minimum size that each partition keeps, in bytes. Its oldest segments are deleted if the \
          remaining ones still hold this many bytes. A negative value keeps all records, and so does a \

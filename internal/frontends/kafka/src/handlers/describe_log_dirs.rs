@@ -58,7 +58,7 @@ fn topics(context: &Context, asked: Option<&[DescribableLogDirTopic]>) -> Vec<De
             .filter_map(|partition_index| {
                 let log =
                     topic.partition(partition_index).filter(|log| context.broker().ownership().leads(log))?;
-                let partition_size = i64::try_from(log.size()).ok()?;
+                let partition_size = i64::try_from(log.local_size()).ok()?;
                 Some(DescribeLogDirsPartition {
                     partition_index,
                     partition_size,

@@ -5,8 +5,9 @@
 //! | -1 | the end of the log | 0 |
 //! | -2 | the log start | 0 |
 //! | -3 | the first record with the greatest timestamp | 7 |
-//! | -4 | the log start, because everything is on the local disk | 8 |
-//! | -5, -6 | none, because there is no tiered storage | 9, 11 |
+//! | -4 | the offset from which all segments are on the disk | 8 |
+//! | -5 | in a tiered topic, the last offset of the closed segments that the bucket has | 9 |
+//! | -6 | in a tiered topic, the offset after that, or else the log start | 11 |
 //!
 //! Version 0 gets a list of offsets: the starts of the newest segments that are not newer than the time. From
 //! version 4 on, an offset comes with its leader epoch (KIP-320). For consumers of committed records, the log ends at
@@ -137,14 +138,19 @@ async fn find(
         role.check(context, log)?;
         Ok(Some(FoundRecord { offset, timestamp: TimestampMs::NONE, leader_epoch }))
     };
+    let at = |offset| without_time(offset, epoch_at(log, current, offset));
+    let copied_end = || log.tiers().and_then(|tiers| tiers.copied_end);
     let wanted = match asked.timestamp {
-        LATEST if end < bounds.high_watermark => return without_time(end, epoch_at(log, current, end)),
+        LATEST if end < bounds.high_watermark => return at(end),
         // The next record will have the broker's current epoch.
         LATEST => return without_time(bounds.high_watermark, current),
-        EARLIEST | EARLIEST_LOCAL => {
-            return without_time(bounds.log_start, epoch_at(log, current, bounds.log_start));
+        EARLIEST => return at(bounds.log_start),
+        EARLIEST_LOCAL => return at(log.tiers().map_or(bounds.log_start, |tiers| tiers.local_start)),
+        LATEST_TIERED => {
+            let end = copied_end().filter(|end| *end > bounds.log_start);
+            return end.map_or(Ok(None), |end| at(Offset(end.0 - 1)));
         }
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
+        EARLIEST_PENDING_UPLOAD => return copied_end().map_or(Ok(None), at),
         GREATEST => TimeQuery::Greatest,
         time => TimeQuery::AtOrAfter(TimestampMs(time)),
     };

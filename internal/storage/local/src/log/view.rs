@@ -8,7 +8,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{Aborted, AbortedSearch, LogBounds};
+use ottla_storage::{Aborted, AbortedSearch, LogBounds, Tiers};
 
 use crate::{
     log::{epochs::Epochs, transactions::LogTransactions},
@@ -140,6 +140,18 @@ impl LogView {
     /// The length of its records in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.segments.iter().map(|segment| segment.len()).sum::<u64>() + self.unflushed_bytes()
+    }
+
+    pub(crate) fn tiers(&self, is_tiered: bool) -> Tiers {
+        let end_of_last = |matches: fn(&Segment) -> bool| {
+            let last = self.segments.iter().rposition(|it| matches(it));
+            last.map_or(self.log_start, |at| self.segment_end(at).max(self.log_start))
+        };
+        Tiers {
+            local_start: end_of_last(Segment::is_remote),
+            copied_end: is_tiered.then(|| end_of_last(|it| it.is_remote() || it.is_copied())),
+            remote_bytes: self.segments.iter().filter(|it| it.is_remote()).map(|it| it.len()).sum(),
+        }
     }
 
     /// The length of the batches that are in no segment.

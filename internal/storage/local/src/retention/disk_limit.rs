@@ -133,10 +133,12 @@ impl DiskLimit {
         Self { files, percent, clock, conditions, recent: None }
     }
 
-    /// Chooses the segments that must go, and tells `queue` how the logs may grow until the next check.
+    /// Chooses the segments that must go, and tells `queue` how the logs may grow until the next check. `evictable_bytes`
+    /// count as free, so that a slow bucket costs the other logs no records.
     pub(super) fn check(
         &mut self,
         mut logs: Vec<Arc<LocalLog>>,
+        evictable_bytes: u64,
         readers: &Readers,
         removals: &Removals,
         queue: &RetentionQueue,
@@ -167,8 +169,9 @@ impl DiskLimit {
         let unreported = self.recent.as_ref().map_or(0, |recent| {
             other_bytes.saturating_sub(temporary + recent.other_bytes).min(recent.bytes).min(headroom / 2)
         });
-        // The disk will hold this much when the flusher and the remover have done their work.
-        let expected = (used + bytes.pending).saturating_sub(temporary + bytes.deleted + unreported);
+        // The disk will hold this much when the flusher, the remover and eviction have done their work.
+        let expected =
+            (used + bytes.pending).saturating_sub(temporary + bytes.deleted + unreported + evictable_bytes);
         // Sorting could put all unsorted records on the disk twice before the next regular checkpoint.
         let is_near = expected + dead + step + bytes.unsorted_bytes() > limit && !sealed_files.is_empty();
         sealed.space.copy_bytes_max.store(if is_near { step } else { 0 }, Ordering::Release);

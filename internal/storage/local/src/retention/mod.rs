@@ -236,16 +236,16 @@ impl Retention {
     }
 
     fn check_disk(&mut self) {
-        let needs_sorting = self.evict_segments();
-        self.keep_disk_below_limit();
-        self.cleaner.files.sealed.space.is_wanted.fetch_or(needs_sorting, Ordering::AcqRel);
+        let left = self.evict_segments();
+        self.keep_disk_below_limit(left.waiting_bytes);
+        self.cleaner.files.sealed.space.is_wanted.fetch_or(left.needs_sorting, Ordering::AcqRel);
     }
 
     /// Deletes the oldest segments of all logs until the disk holds less than its limit.
-    fn keep_disk_below_limit(&mut self) {
+    fn keep_disk_below_limit(&mut self, evictable_bytes: u64) {
         let Some(limit) = &mut self.disk_limit else { return self.queue.limit_growth(u64::MAX, None) };
         let logs = self.logs.lock().values().cloned().collect();
-        let logs = match limit.check(logs, &self.readers, &self.removals, &self.queue) {
+        let logs = match limit.check(logs, evictable_bytes, &self.readers, &self.removals, &self.queue) {
             Ok(logs) => logs,
             Err(error) => {
                 self.queue.limit_growth(u64::MAX, None);

@@ -135,7 +135,7 @@ impl Oldest<'_> {
     fn kept_bytes(&self, log: &ExpendableLog, at: usize) -> Option<u64> {
         let (segment, usual) = (&log.segments[at], u64::from(self.sizes.of_log(log.bytes)));
         let is_large = segment.len() > LARGE_BYTES.max(2 * usual).max(log.bytes / 2);
-        let can_copy = self.copy_bytes >= COPY_BYTES_MIN && !segment.is_indivisible();
+        let can_copy = self.copy_bytes >= COPY_BYTES_MIN && !segment.is_indivisible() && !segment.is_remote();
         (is_large && can_copy && log.shortened.is_none()).then(|| self.copy_bytes.min(segment.len() / 2))
     }
 
@@ -180,6 +180,12 @@ impl Oldest<'_> {
 
     fn time(&self, log: &ExpendableLog, at: usize) -> io::Result<TimestampMs> {
         let segment = &log.segments[at];
+        // Deleted records that wait for the bucket go before any others.
+        if at < log.closed
+            && log.log.with(|view| view.end_of(segment).is_some_and(|end| end <= view.log_start))
+        {
+            return Ok(TimestampMs(i64::MIN));
+        }
         if self.kept_bytes(log, at).is_some()
             && let Ok(first) = self.readers.first_time(&log.log, segment)
             && first <= self.now

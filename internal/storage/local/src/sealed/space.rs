@@ -18,7 +18,8 @@ use crate::space::Space;
 pub(crate) struct SealedSpace {
     /// Unset in a store without a reserve.
     pub(crate) disk: OnceLock<Arc<Space>>,
-    /// Whether dead records keep the disk above `log.retention.disk.percent`. It counts for one window of the sorter.
+    /// Whether dead records keep the disk above `log.retention.disk.percent`, or eviction waits for segments.
+    /// It counts for one window of the sorter.
     pub(crate) is_wanted: AtomicBool,
     /// How many bytes the sorter may copy at a time while the disk is near that limit. Otherwise 0.
     pub(crate) copy_bytes_max: AtomicU64,

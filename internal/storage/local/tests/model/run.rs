@@ -56,6 +56,7 @@ pub fn settings(log: usize) -> LogSettings {
         retention_age: RETENTION_AGE[log],
         kept_from: None,
         is_expendable: false,
+        tiering: None,
         compaction: None,
     }
 }

@@ -12,7 +12,7 @@ use ottla_storage_local::{
         backup_marks::{CUT, DELETE_INCOMPLETE, LENGTHS_FILE, cut_file, is_incomplete},
         checkpoint::{self, Checkpoints},
         clock::CLOCK_FILE,
-        directory::{DataDirParts, LOCK_FILE},
+        directory::{BUCKET_FILE, DataDirParts, LOCK_FILE},
         recovery::{LogView, RecoveringLog, known_logs, replay},
         repair_swap,
         scrub::SCRUB_FILE,
@@ -31,6 +31,7 @@ use super::{
     disk::ReadOnlyDisk,
     error::{InspectError, unreadable},
     problem::{Impact, Problem, Summary},
+    remote::{RemoteList, has_bucket},
     segments::{self, SegmentToCheck},
     unsorted,
 };
@@ -63,7 +64,8 @@ pub(crate) fn check_with_state(
     let _lock = data_dir::lock(dir)?;
     let disk = Arc::new(ReadOnlyDisk::after_swaps(dir)?);
     data_dir::check_no_repair(disk.as_ref(), dir)?;
-    let mut check = Check { disk, dir, report, summary: Summary::default(), unindexed: HashSet::new() };
+    let (summary, unindexed, remote) = Default::default();
+    let mut check = Check { disk, dir, report, summary, unindexed, remote };
     let parts = DataDirParts::find(dir).map_err(|(path, error)| unreadable(&path)(error))?;
     // An interrupted first start leaves only a state database and empty directories. The next start begins
     // again from there.
@@ -85,6 +87,7 @@ struct Check<'a> {
     summary: Summary,
     /// The active segments whose last batches have bypassed the WAL. A start adds their index entries.
     unindexed: HashSet<(LogId, Offset)>,
+    remote: RemoteList,
 }
 
 /// The logs according to the state database.
@@ -131,11 +134,12 @@ impl Check<'_> {
                         self.refuses(&path, None, what);
                     }
                 }
-                db.contents().and_then(|contents| Ok((contents, db.count_groups()?)))
+                db.contents()
+                    .and_then(|contents| Ok((contents, db.count_groups()?, RemoteList::read(&db, self.dir)?)))
             }
             Err(error) => Err(error),
         };
-        let (contents, groups) = match contents {
+        let (contents, groups, remote) = match contents {
             Ok(contents) => contents,
             Err(error @ (StateError::Damaged { .. } | StateError::Foreign { .. })) => {
                 // The problems inside the database are already reported.
@@ -150,6 +154,8 @@ impl Check<'_> {
             }
             Err(error) => return Err(error.into()),
         };
+        self.summary.remote_files = remote.files.len() as u64;
+        (self.disk, self.remote) = (remote.shown_on(self.disk.clone()), remote);
         self.summary.groups = groups;
         self.summary.topics =
             contents.topics.iter().filter(|topic| topic.state == TopicState::Live).count() as u64;
@@ -225,8 +231,10 @@ impl Check<'_> {
         files.sealed.set_list(&checkpoints.current().sealed);
         let mut live = views.iter().filter(|(id, _)| state.known.live.contains(id));
         let name = |log| state.names.get(&log).cloned().unwrap_or_else(|| format!("log {log}"));
+        let remote = std::mem::take(&mut self.remote);
         self.summary.unsorted =
-            unsorted::check(&files, &mut live, &name, &mut |problem| self.problem(&problem))?;
+            unsorted::check(&files, &remote, &mut live, &name, &mut |problem| self.problem(&problem))?;
+        self.remote = remote;
         Ok(Some(views))
     }
 
@@ -340,12 +348,18 @@ impl Check<'_> {
         // Cleaned segments come first in their log.
         let last_cleaned =
             bases.iter().rfind(|(_, parts)| parts.contains(&Part::Cleaned)).map(|(base, _)| *base);
+        // Without the state database, any missing file may be in the bucket.
+        let may_be_remote = state.is_none() && has_bucket(self.dir);
         for (base, end) in segments {
+            if may_be_remote && !bases[&base].contains(&Part::Log) {
+                continue;
+            }
             if Some(base) <= last_cleaned {
                 self.cleaned(&dir.join(file_name(base, Part::Cleaned)))?;
                 bases.entry(base).or_default().insert(Part::Cleaned);
             }
             let interval = if self.unindexed.contains(&(id, base)) { u64::MAX } else { interval };
+            let end = end.filter(|_| !may_be_remote);
             self.segment(dir, base, end, &bases[&base], view, interval)?;
         }
         let indexes = view.iter().flat_map(|view| &view.transactions.indexes);
@@ -376,6 +390,9 @@ impl Check<'_> {
     /// Compares a `.txnindex` with the checkpoint. A start cuts off any later bytes.
     fn txn_index(&mut self, dir: &Path, index: &TxnIndex) -> Result<(), InspectError> {
         let path = dir.join(file_name(index.base, Part::TxnIndex));
+        if self.remote.contains(&path) {
+            return Ok(());
+        }
         let file = self.disk.open(&path, Access::Read, FileKind::Cached);
         let what = match file.and_then(|file| index.check(file.as_ref())) {
             Err(error) if error.kind() == ErrorKind::NotFound => "it is missing".to_owned(),
@@ -408,6 +425,9 @@ impl Check<'_> {
         if active.is_some() && parts.contains(&Part::Cleaned) {
             let what = format!("it was compacted, but the checkpoint is older than that; {RESTORE}");
             self.refuses(&paths[0], None, what);
+            return Ok(());
+        }
+        if self.remote.has_segment_of(&paths[0]) {
             return Ok(());
         }
         let counts = active.map(|active| [active.len, active.index_len, active.time_index_len]);
@@ -454,7 +474,8 @@ impl Check<'_> {
     /// Counts the other files in the data directory.
     fn others(&mut self) -> Result<(), InspectError> {
         let known = |name: &str| {
-            [LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE, TOPIC_LIST, NEW_TOPIC_LIST].contains(&name)
+            [BUCKET_FILE, LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE, TOPIC_LIST, NEW_TOPIC_LIST]
+                .contains(&name)
                 || MARKS.contains(&name)
                 || name.starts_with(STATE_FILE)
                 || name.starts_with(ACCESS_FILE)

@@ -15,7 +15,7 @@ use ottla_storage_local::{
         access::ACCESS_FILE,
         checkpoint::{self, decode_frames},
         clock::CLOCK_FILE,
-        directory::{LOCK_FILE, RESERVE_FILE},
+        directory::{BUCKET_FILE, LOCK_FILE, RESERVE_FILE},
         scrub::SCRUB_FILE,
         sealed::{Directory, SealedBatch, SealedFile, directory_number},
         segment::{
@@ -93,6 +93,7 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         _ if MARKS.iter().any(|mark| path.ends_with(mark)) => return Ok(Some(Kind::Watermark)),
         _ if path.ends_with(CLOCK_FILE) => return Ok(Some(Kind::Other("last known time"))),
         _ if path.ends_with(ACCESS_FILE) => return Ok(Some(Kind::Other("mark of secured data, as text"))),
+        _ if path.ends_with(BUCKET_FILE) => return Ok(Some(Kind::Other("claim on a bucket, as text"))),
         _ if path.ends_with(SCRUB_FILE) => return Ok(Some(Kind::Other("progress of the scrubber"))),
         _ if path.ends_with(TOPIC_LIST) => return Ok(Some(Kind::Other("list of the topics, as text"))),
         _ if !path.is_file() => return Ok(None),
@@ -462,6 +463,13 @@ impl Dump<'_> {
         })?;
         db.routes()?.iter().try_for_each(|route| self.line(format_args!("  {}", show::Route(route))))?;
         db.schema_rows(|row| self.line(format_args!("  {}", show::Registry(&row))))?;
+        for file in db.remote_files()? {
+            self.line(format_args!(
+                "  remote file={} size={}",
+                file.name.path(Path::new("")).display(),
+                file.len
+            ))?;
+        }
         db.transactions(|part| self.line(format_args!("  {}", show::Transaction(part))))
     }
 }

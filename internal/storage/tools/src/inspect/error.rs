@@ -29,6 +29,12 @@ pub enum InspectError {
         path.display()
     )]
     Unknown { path: PathBuf },
+    #[error(
+        "some records of {} are only in its bucket: make a complete copy with `ottla storage restore URL --data NEW_DIR`, \
+         and use that",
+        dir.display()
+    )]
+    PartlyInBucket { dir: PathBuf },
     #[error("cannot read {}: {error}", path.display())]
     Io { path: PathBuf, error: io::Error },
     /// The state database cannot be read.

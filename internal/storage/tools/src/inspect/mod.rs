@@ -10,6 +10,7 @@ mod disk;
 mod dump;
 mod error;
 mod problem;
+pub(crate) mod remote;
 mod segments;
 mod show;
 mod unsorted;

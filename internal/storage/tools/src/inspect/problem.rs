@@ -86,6 +86,8 @@ pub struct Summary {
     pub replayed: u64,
     /// Files and directories that Ottla did not create, such as `lost+found`. They do no harm.
     pub unknown_files: u64,
+    /// Files that were not read, because they are only in the bucket.
+    pub remote_files: u64,
     pub problems: u64,
     /// Whether any problem prevents the broker from starting.
     pub refuses_start: bool,
@@ -102,6 +104,7 @@ impl fmt::Display for Summary {
             unsorted,
             replayed,
             unknown_files,
+            remote_files,
             problems,
             refuses_start,
         } = self;
@@ -114,12 +117,19 @@ impl fmt::Display for Summary {
         }
         write!(f, "and {replayed} entries of the write-ahead log: ")?;
         match (problems, refuses_start) {
+            (0, _) if *remote_files > 0 => f.write_str("no problem on this disk"),
             (0, _) => f.write_str("all is well"),
             (1, false) => f.write_str("1 problem; the broker starts"),
             (1, true) => f.write_str("1 problem; the broker does not start"),
             (many, false) => write!(f, "{many} problems; the broker starts"),
             (many, true) => write!(f, "{many} problems; the broker does not start"),
         }?;
+        if *remote_files > 0 {
+            write!(
+                f,
+                "; {remote_files} files are only in the bucket, which `ottla storage check URL` checks"
+            )?;
+        }
         match unknown_files {
             0 => Ok(()),
             1 => f.write_str("; ignored 1 file or directory that does not belong to Ottla"),

@@ -20,6 +20,7 @@ use ottla_storage_local::formats::{
 use super::{
     error::{InspectError, unreadable},
     problem::{Impact, Problem},
+    remote::RemoteList,
 };
 
 /// The entries of this many files are in memory at a time.
@@ -28,6 +29,7 @@ const FILES_AT_ONCE: usize = 8;
 /// Checks the unsorted records of these logs, and returns the number of their batches.
 pub(super) fn check(
     files: &SegmentFiles,
+    remote: &RemoteList,
     views: &mut dyn Iterator<Item = (&LogId, &LogView)>,
     name: &dyn Fn(LogId) -> String,
     report: &mut dyn FnMut(Problem),
@@ -38,6 +40,10 @@ pub(super) fn check(
     let (mut check, mut count) = (UnsortedCheck { files, dir, name, report, unseen }, 0);
     for group in files.sealed.list().chunk_by(|one, next| one.directory == next.directory) {
         let path = directory_path(dir, group[0].directory);
+        // Without the offsets of these files, those of the later ones would seem to follow a gap.
+        if remote.contains(&path) || group.iter().any(|file| remote.contains(&wal::path(dir, file.number))) {
+            return Ok(count);
+        }
         let directory = check.open(&path, group[0].directory).map_err(unreadable(&path))?;
         for some in group.chunks(FILES_AT_ONCE) {
             let batches = check.needed_batches(directory.clone(), some).map_err(unreadable(&path))?;

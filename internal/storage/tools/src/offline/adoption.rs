@@ -27,7 +27,7 @@ use ottla_storage_local::{
 };
 
 use super::{LogWriter, OfflineError, WrittenLog, failed, sync_dir};
-use crate::inspect::{ReadOnlyDisk, data_dir::DIRS};
+use crate::inspect::{ReadOnlyDisk, data_dir::DIRS, remote::RemoteList};
 
 /// A data directory that gets new topics. No broker can start while this exists.
 #[derive(Debug)]
@@ -69,7 +69,8 @@ impl Adoption {
             // A new checkpoint must not hide damage from a repair.
             let (checkpoints, known) = (adoption.checkpoints()?, known_logs(&topics, next_log));
             unknown_logs(&adoption.files, checkpoints.current(), &known)?;
-            let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new());
+            let remote = RemoteList::read(&ReadOnlyStateDb::open(&state_file(dir)?)?, dir)?;
+            let disk = remote.shown_on(Arc::new(ReadOnlyDisk::new()));
             replay(&disk, &checkpoints, &dir.join("wal"), &known, &Options::default(), TimestampMs::NONE)?;
         } else {
             sync_dir(&dir.join(".."))?;

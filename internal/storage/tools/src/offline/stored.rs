@@ -27,7 +27,7 @@ use ottla_storage_local::{
 };
 
 use super::{LogWriter, OfflineError, failed};
-use crate::inspect::{InspectError, ReadOnlyDisk, data_dir};
+use crate::inspect::{InspectError, ReadOnlyDisk, data_dir, remote::RemoteList};
 
 /// An intact batch of a log.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +73,7 @@ impl StoredData {
     /// Reads the state database, the checkpoint and the write-ahead log.
     ///
     /// # Errors
-    /// If the directory is in use or damaged.
+    /// If the directory is in use or damaged, or has files only in its bucket.
     pub fn open(dir: &Path) -> Result<Self, OfflineError> {
         if !data_dir::is_data_dir(dir) {
             return Err(InspectError::NoDataDirectory { dir: dir.into() }.into());
@@ -82,6 +82,7 @@ impl StoredData {
         let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new());
         data_dir::check_no_repair(disk.as_ref(), dir)?;
         let db = ReadOnlyStateDb::open(&state_file(dir)?)?;
+        RemoteList::read(&db, dir)?.require_none()?;
         let mut contents = db.contents()?;
         let DataDirParts { missing, has_data } = DataDirParts::find(dir)?;
         let files = SegmentFiles::new(disk.clone(), dir.join("logs"), crate::OPEN_FILES);

@@ -51,6 +51,11 @@ pub enum RepairError {
         to: Offset,
     },
     #[error(
+        "{what}, so a repair could lose records that the bucket has. If a start with --bucket does not heal the damage, \
+         move the data directory away, and add --restore. If the bucket is lost too, see docs/run/tiered-storage.md"
+    )]
+    NeedsBucket { what: String },
+    #[error(
         "cannot use {}: {error}; check the disk, its free space and the permissions, then run the repair again; if the \
          disk is full, repair a copy of the directory on a larger disk",
         path.display()

@@ -38,6 +38,8 @@ pub(super) struct FoundLog {
     pub(super) saved: LogCheckpoint,
     /// Whether `saved` includes later batches that have bypassed the WAL.
     pub(super) is_extended: bool,
+    /// The end of the segments in the checkpoint, without these batches.
+    pub(super) checkpointed_end: Offset,
     pub(super) segments: Vec<FoundSegment>,
     pub(super) records: LogRecords,
     /// The leader epochs of the checkpoint and the segments.
@@ -95,6 +97,8 @@ pub(super) struct LogPlan {
     pub(super) new_segments: Vec<NewSegment>,
     /// The segments before this offset are cleaned.
     pub(super) cleaned_end: Offset,
+    /// The offset after the last segment that is only in the bucket. The recorded transactions before it stay as they are.
+    pub(super) remote_end: Offset,
     /// The `.cleaned` files to write, by base offset.
     pub(super) new_cleaned: SortedMap<Offset, Cleaned>,
     /// The segments that stay, by base offset.
@@ -128,8 +132,17 @@ pub(super) struct LogPlan {
 
 impl LogPlan {
     pub(super) fn new(found: FoundLog) -> Result<Self, RepairError> {
-        let FoundLog { id, name, index_interval, saved, is_extended, mut segments, mut records, epochs } =
-            found;
+        let FoundLog {
+            id,
+            name,
+            index_interval,
+            saved,
+            is_extended,
+            checkpointed_end,
+            mut segments,
+            mut records,
+            epochs,
+        } = found;
         let cleaned_end =
             segments.windows(2).rfind(|pair| pair[0].is_cleaned).map_or(Offset::ZERO, |pair| pair[1].base);
         // These would bring back aborted records, and values whose tombstones are gone.
@@ -169,6 +182,15 @@ impl LogPlan {
         let segments: Vec<(FoundSegment, Option<Offset>)> =
             segments.into_iter().zip(limits).filter(|(_, limit)| is_needed(limit)).collect();
 
+        let remote_end = match segments.iter().rfind(|(segment, _)| segment.is_remote) {
+            None => Offset::ZERO,
+            // Only the checkpoint has the epochs, producers and transactions of a remote segment.
+            Some((last, _)) if last.whole().is_some() && last.next() <= checkpointed_end => last.next(),
+            Some(_) => {
+                let what = format!("the checkpoint or a segment is lost, and {name} is partly in the bucket");
+                return Err(RepairError::NeedsBucket { what });
+            }
+        };
         let first = segments.first().map(|(segment, _)| segment.base).or(limit).unwrap_or(log_start);
         // The write-ahead log may still have the batches of the first segments.
         let begin = first_before(&records.batches, first, log_start);
@@ -187,6 +209,7 @@ impl LogPlan {
             missing_start,
             new_segments: Vec::new(),
             cleaned_end,
+            remote_end,
             new_cleaned: SortedMap::new(),
             kept: Vec::from_iter(kept_active),
             unsynced: Vec::new(),
@@ -259,7 +282,7 @@ impl LogPlan {
                 self.active = NewActive::Old(base, whole.end);
             }
             self.kept.push((base, Source::Segment(base, *whole)));
-            if !is_recorded {
+            if !is_recorded && !segment.is_remote {
                 self.unsynced.push(base);
             }
             return;

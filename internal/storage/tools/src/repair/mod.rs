@@ -8,6 +8,7 @@
 //! log, and the frames of the checkpoint. The CRCs decide what is intact. A damaged state database is
 //! replaced in the same step (`state`).
 
+mod catalog;
 mod checkpoint;
 mod empty_batch;
 mod error;
@@ -44,6 +45,7 @@ use ottla_storage::{
 };
 use ottla_storage_local::{
     KnownLogs, Options, RealDisk, RecoveryError, STATE_FILE, StateError,
+    catalog::Catalog,
     formats::{
         backup_marks::is_incomplete,
         checkpoint::{Checkpoints, LogCheckpoint},
@@ -68,6 +70,7 @@ use self::{
 use crate::inspect::{
     InspectError, ReadOnlyDisk,
     data_dir::{DIRS, lock},
+    remote::{RemoteList, has_bucket},
 };
 
 /// A repair of a data directory. No broker can use the directory while this exists.
@@ -166,7 +169,16 @@ impl fmt::Display for Repair {
                 repair_swap::saved_report(&self.dir)
                     .map_or(Ok(()), |report| write!(f, "\n{}", report.trim_end()))
             }
-            Work::Repair(plan, kept) => report::Changes { plan, kept }.fmt(f),
+            Work::Repair(plan, kept) => {
+                if has_bucket(&self.dir) {
+                    f.write_str(
+                        "This directory has a copy in a bucket, which may still have the data below. A start with --bucket \
+                         heals damaged segments, and --restore into an empty directory replaces all files. After a \
+                         repair, the copy gets the same losses.\n",
+                    )?;
+                }
+                report::Changes { plan, kept }.fmt(f)
+            }
         }
     }
 }
@@ -226,8 +238,21 @@ fn find_plan(
         committed: committed_offsets(state, &contents.topics)?,
         transactions: transaction_rows(state)?,
         salvage,
+        remote: RemoteList::read(state, dir)?,
     };
-    let Some(mut plan) = StorePlan::find(disk, dir, &topics, now)? else { return Ok(None) };
+    if topics.remote.files.iter().any(|file| file.name.log().is_none()) {
+        return Err(RepairError::NeedsBucket {
+            what: "the broker has yet to download unsorted records".into(),
+        });
+    }
+    let disk = topics.remote.shown_on(disk.clone());
+    let Some(mut plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(None) };
+    let may_have_remote = !topics.remote.files.is_empty() || plan.logs.iter().any(LogPlan::has_lost);
+    if has_bucket(dir) && may_have_remote && salvage.is_some_and(Salvage::affects_catalog) {
+        return Err(RepairError::NeedsBucket {
+            what: "state.db has lost its list of the files in the bucket".into(),
+        });
+    }
     plan.damaged_topics = damaged_topics(state, contents.topics, &plan.logs)?;
     Ok(Some(plan))
 }
@@ -240,6 +265,7 @@ struct Topics<'a> {
     committed: HashMap<LogId, Vec<Offset>>,
     transactions: Vec<TransactionRow>,
     salvage: Option<&'a Salvage>,
+    remote: RemoteList,
 }
 
 /// The partition that a log belongs to.
@@ -389,7 +415,7 @@ impl StorePlan {
         let epoch_max = (!checkpoint.logs.is_empty()).then_some(plan.epoch);
         for (id, partition) in topics.logs.iter().filter(|(id, _)| known.live.contains(id)) {
             let mut saved = checkpoint.logs.get(id).cloned().unwrap_or_else(LogCheckpoint::empty);
-            let recorded_epochs_end = saved.flushed_end;
+            let checkpointed_end = saved.flushed_end;
             let records = wal.logs.remove(id).unwrap_or_else(LogRecords::none);
             let is_extended = records.bypassed.is_some_and(|(end, next)| saved.extend(end, next));
             let mut recent = RecentFiles::new(disk.as_ref(), now, options.producer_expiration);
@@ -399,7 +425,7 @@ impl StorePlan {
             let each = |path: &Path, header: &BatchHeader| {
                 has_transactions |= header.is_transactional();
                 // The CRC does not cover the epoch.
-                if header.base_offset >= recorded_epochs_end
+                if header.base_offset >= checkpointed_end
                     && epoch_max.is_none_or(|max| header.leader_epoch.0 <= max)
                 {
                     epochs.note(header.leader_epoch, header.base_offset);
@@ -413,7 +439,7 @@ impl StorePlan {
                     wal.producers.replay(*id, header, header.base_offset, append_time, written);
                 }
             };
-            let segments = segments::read(&files, *id, recorded_end(&saved), each)?;
+            let segments = segments::read(&files, &topics.remote, *id, recorded_end(&saved), each)?;
             plan.epoch = plan.epoch.max(epochs.latest().0);
             let mut log = LogPlan::new(FoundLog {
                 id: *id,
@@ -423,10 +449,11 @@ impl StorePlan {
                 segments,
                 records,
                 is_extended,
+                checkpointed_end,
                 epochs,
             })?;
             log.transactions.is_in_segments = has_transactions;
-            transactions::check_indexes(&files, &mut log)?;
+            transactions::check_indexes(&files, &topics.remote, &mut log)?;
             plan.logs.push(log);
         }
         if !plan.logs.iter().all(LogPlan::is_intact) || !can_start(disk, root, known, &options, now) {
@@ -507,6 +534,15 @@ impl StorePlan {
         } else if !self.aborted.is_empty() {
             // This comes before the decision: an abort does no harm if the repair is then interrupted.
             AdoptingDb::open(root.join(STATE_FILE))?.raise_epochs(&self.aborted)?;
+        }
+        if has_bucket(root) {
+            let state = match self.salvage {
+                Some(_) => AdoptingDb::of_copy(new.join(STATE_FILE))?,
+                None => AdoptingDb::open(root.join(STATE_FILE))?,
+            };
+            catalog::remove_changed(&Catalog::of_idle(state), &self.logs)
+                .map_err(failed(&root.join(STATE_FILE)))?;
+            disk.sync_dir(&new).map_err(failed(&new))?;
         }
         let kept = repair_swap::kept_dir(disk.as_ref(), root).map_err(unusable)?;
         let report = format!("{}\n", report::Changes { plan: self, kept: &kept });

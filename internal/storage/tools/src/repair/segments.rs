@@ -9,6 +9,7 @@ use ottla_storage_local::formats::segment::{
 };
 
 use super::error::{RepairError, failed};
+use crate::inspect::remote::RemoteList;
 
 /// Consecutive intact batches in a `.log` file. In a cleaned segment, a run includes the gaps between them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -52,6 +53,8 @@ pub(super) struct FoundSegment {
     pub(super) has_state: bool,
     /// The content of that file, if it is intact.
     pub(super) state: Option<Cleaned>,
+    /// Whether it is only in the bucket. It then counts as intact up to the next segment.
+    pub(super) is_remote: bool,
 }
 
 impl FoundSegment {
@@ -64,6 +67,7 @@ impl FoundSegment {
             is_cleaned: false,
             has_state: false,
             state: None,
+            is_remote: false,
         }
     }
 
@@ -95,6 +99,7 @@ pub(super) struct RecordedEnd {
 /// A segment that has lost its `.cleaned` file is read twice.
 pub(super) fn read(
     files: &SegmentFiles,
+    remote: &RemoteList,
     log: LogId,
     recorded: Option<RecordedEnd>,
     mut each: impl FnMut(&Path, &BatchHeader),
@@ -114,7 +119,17 @@ pub(super) fn read(
         if let Some(path) = parts.get(&Part::Cleaned) {
             (segment.has_state, segment.state) = (true, Cleaned::read(disk, path).map_err(failed(path))?);
         }
-        if let Some(path) = parts.get(&Part::Log) {
+        if let Some(path) = parts.get(&Part::Log).filter(|path| remote.has_segment_of(path)) {
+            let len = disk.file_len(path).map_err(failed(path))?;
+            (segment.is_remote, segment.len) = (true, Some(len));
+            segment.runs.extend(end.map(|next| Run {
+                at: 0,
+                end: len,
+                from: base,
+                next,
+                epoch: LeaderEpoch::NONE,
+            }));
+        } else if let Some(path) = parts.get(&Part::Log) {
             let mark = recorded.filter(|it| it.base == base).map(|it| (it.len, it.next));
             let open = |path: &Path| disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path));
             let index = parts.get(&Part::Index).filter(|_| segment.is_cleaned);

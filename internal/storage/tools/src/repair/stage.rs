@@ -185,7 +185,7 @@ impl LogStage<'_> {
                 .push(TxnIndex::empty(*base).append(file.as_ref(), aborted).map_err(failed(&path))?);
             file.sync().map_err(failed(&path))?;
         }
-        if !rebuilt.indexes.is_empty() {
+        if rest.len() < rebuilt.unindexed.len() {
             disk.sync_dir(&dir).map_err(failed(&dir))?;
         }
         Ok(LogTransactions { unindexed: rest.to_vec(), ..rebuilt })

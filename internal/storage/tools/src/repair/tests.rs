@@ -35,6 +35,7 @@ fn topics() -> Topics<'static> {
         known: KnownLogs { live, deleting: HashSet::new(), next: None },
         committed: HashMap::new(),
         transactions: Vec::new(),
+        remote: Default::default(),
         salvage: None,
     }
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 const PARTITIONS: &[PartitionGauge] = &[
-    ("kafka_log_log_size", "The length of the stored batches.", |it| it.log.size() as i64),
+    ("kafka_log_log_size", "The length of the stored batches.", |it| it.log.local_size() as i64),
     ("kafka_log_log_logstartoffset", "The first readable offset.", |it| it.bounds.log_start.0),
     ("kafka_log_log_logendoffset", "The offset after the last record.", |it| it.bounds.high_watermark.0),
     ("kafka_cluster_partition_laststableoffsetlag", "The offsets that open transactions hide.", |it| {

@@ -18,6 +18,7 @@ use crate::repair::{
 /// Calls `each` with the transactional batches from the log start on, including `markers`. A marker has an outcome.
 ///
 /// Cleaned segments are left out. All their records are committed, even if a marker is lost.
+/// So are the segments up to the last remote one.
 pub(super) fn for_each(
     files: &SegmentFiles,
     log: &LogPlan,
@@ -32,7 +33,13 @@ pub(super) fn for_each(
         }
         Ok(header.length as u64)
     };
-    for source in log.segments().split_off(&log.cleaned_end).into_values().flatten().chain(&log.tail()) {
+    for source in log
+        .segments()
+        .split_off(&log.cleaned_end.max(log.remote_end))
+        .into_values()
+        .flatten()
+        .chain(&log.tail())
+    {
         match source {
             Source::Segment(base, run) if log.transactions.is_in_segments => {
                 let path = files.path(log.id, *base, Part::Log);

@@ -6,27 +6,39 @@
 mod batches;
 mod lost_markers;
 mod recorded;
+mod remote;
 mod undecided;
 mod without_id;
 
 use std::collections::HashSet;
 
 use ottla_records::{ProducerEpoch, ProducerId};
-use ottla_storage_local::formats::{recovery::LogTransactions, segment::SegmentFiles};
+use ottla_storage_local::formats::{
+    recovery::LogTransactions,
+    segment::{Part, SegmentFiles},
+};
 
 pub(crate) use self::undecided::aborted_row;
 pub(super) use self::{undecided::abort_undecided, without_id::end_without_id};
 use super::{error::RepairError, log::LogPlan};
+use crate::inspect::remote::RemoteList;
 
 /// Transactions that have an epoch of their own, as with `transaction.version` 2. It identifies them in all partitions.
 pub(super) type TransactionEpochs = HashSet<(ProducerId, ProducerEpoch)>;
 
 /// Finds the missing and damaged indexes of a log.
-pub(super) fn check_indexes(files: &SegmentFiles, log: &mut LogPlan) -> Result<(), RepairError> {
+pub(super) fn check_indexes(
+    files: &SegmentFiles,
+    remote: &RemoteList,
+    log: &mut LogPlan,
+) -> Result<(), RepairError> {
     let (segments, mut damaged) = (log.segments(), Vec::new());
     for index in log.transactions.saved.indexes.iter().filter(|it| segments.contains_key(&it.base)) {
         // Compaction removes an index before the checkpoint forgets it.
-        if index.base >= log.cleaned_end && !recorded::is_intact(files, log.id, index)? {
+        if index.base >= log.cleaned_end
+            && !remote.contains(&files.path(log.id, index.base, Part::TxnIndex))
+            && !recorded::is_intact(files, log.id, index)?
+        {
             damaged.push(index.base);
         }
     }
@@ -40,6 +52,7 @@ pub(super) fn restore_markers(
     logs: &mut [LogPlan],
     mut committed: TransactionEpochs,
 ) -> Result<(), RepairError> {
+    logs.iter().try_for_each(|log| remote::recorded_start(files, log).map(drop))?;
     for log in logs.iter_mut().filter(|log| !log.lost.is_empty() || log.may_lack_end) {
         lost_markers::restore(files, log, &committed)?;
     }
@@ -56,9 +69,9 @@ pub(super) fn restore_markers(
     uncertain.try_for_each(|log| lost_markers::restore(files, log, &committed))
 }
 
-/// The transactions of the repaired log. None of them is in an index yet.
+/// The transactions of the repaired log. Only those up to the last remote segment are in an index.
 pub(super) fn rebuild(files: &SegmentFiles, log: &LogPlan) -> Result<LogTransactions, RepairError> {
-    let mut rebuilt = LogTransactions::default();
+    let mut rebuilt = remote::recorded_start(files, log)?;
     batches::for_each(files, log, &log.transactions.markers, |header, outcome| {
         rebuilt.apply(header, outcome);
     })?;

@@ -47,7 +47,7 @@ impl RecordedTransactions {
     pub(super) fn read(files: &SegmentFiles, log: &LogPlan) -> Result<Self, RepairError> {
         let (saved, segments) = (&log.transactions.saved, log.segments());
         let mut aborted = SortedMap::new();
-        for base in segments.keys() {
+        for base in segments.keys().filter(|base| **base >= log.remote_end) {
             let is_damaged = log.transactions.damaged.contains(base);
             let read = for_each_entry(files, log.id, *base, |it| {
                 if !is_damaged || log.lost_in(it.last..log.end).next() == Some(it.last) {
@@ -79,6 +79,13 @@ impl RecordedTransactions {
             }
             _ => Recorded::OpenUntil(offset),
         }
+    }
+
+    /// The aborted transactions that begin before this offset and end at or after it, with their first offsets.
+    pub(super) fn aborted_across(&self, offset: Offset) -> impl Iterator<Item = (ProducerId, Offset)> {
+        let across =
+            self.aborted.iter().filter(move |((_, marker), first)| **first < offset && offset <= *marker);
+        across.map(|((id, _), first)| (*id, *first))
     }
 
     /// The offsets of all abort markers.

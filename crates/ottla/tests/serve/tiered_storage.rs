@@ -1,0 +1,53 @@
+//! The commands and offsets of `docs/run/tiered-storage.md`, with a folder as the bucket.
+
+use ottla_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use ottla_testing_internal::eventually;
+
+use super::process::{Ottla, dir};
+use crate::cli::shell::Shell;
+
+/// The offsets for `earliest`, `earliest-local`, `latest-tiered` and `earliest-pending-upload`.
+fn offsets(broker: &Ottla) -> [i64; 4] {
+    let mut client = broker.client();
+    [-2, -4, -5, -6].map(|timestamp| {
+        let partitions = vec![ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }];
+        let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..ListOffsetsTopic::default() }];
+        let request = ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() };
+        client.call(11, &request).topics[0].partitions[0].offset
+    })
+}
+
+#[test]
+fn turning_tiering_off_downloads_or_deletes_the_evicted_records() {
+    for (deletes, start, left) in [(false, 0, "a\nb\nc\n"), (true, 2, "c\n")] {
+        let (data, bucket) = (dir(), dir());
+        let url = format!("--bucket=file://{}", bucket.path().display());
+        let broker = Ottla::start(data.path(), &[&url, "--set=log.retention.check.interval.ms=100"]);
+        let shell = Shell::new(&broker.addresses[0].to_string());
+        let set = |settings: &str| shell.run(&format!("ottla config set --topic=t {settings}"));
+        shell.run("ottla topic create t");
+        assert_eq!(offsets(&broker), [0, 0, -1, -1]);
+        set("remote.storage.enable=true segment.ms=1");
+        assert_eq!(offsets(&broker), [0, 0, -1, 0]);
+        shell.run("for value in a b c; do echo $value | ottla produce t; done");
+        let last = data.path().join(broker.line("data").unwrap()).join("logs/1/00000000000000000002.log");
+        assert!(eventually(|| last.exists()), "each record gets a segment");
+        set("local.retention.bytes=0");
+        assert!(eventually(|| offsets(&broker) == [0, 2, 1, 2]), "{:?}", offsets(&broker));
+        assert_eq!(shell.run("ottla consume t --until end"), "a\nb\nc\n");
+
+        assert!(set("remote.storage.enable=false").contains("only in the bucket"));
+        set(&format!("remote.storage.enable=false remote.log.delete.on.disable={deletes}"));
+        assert!(eventually(|| offsets(&broker) == [start, start, -1, -1]), "{:?}", offsets(&broker));
+        assert_eq!(shell.run("ottla consume t --until end"), left);
+    }
+}
+
+#[test]
+fn tiering_needs_a_bucket() {
+    let data = dir();
+    let broker = Ottla::start(data.path(), &[]);
+    let output = Shell::new(&broker.addresses[0].to_string())
+        .run("ottla topic create t --set remote.storage.enable=true");
+    assert!(output.contains("runs with --bucket"), "{output}");
+}
