@@ -17,6 +17,8 @@ use crate::cuts::{Base, keys::STATE, writer::StreamWriter};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a failure doubles from the first to the second.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// New damage causes a base, which heals it, but not sooner than this after the previous one.
+const HEALING_PAUSE: Duration = Duration::from_secs(30);
 /// A restore needs a request for each cut.
 const CHAIN_CUTS_MAX: u64 = 256;
 /// A whole database keeps rows that were deleted later. So an outdated one is replaced at this age.
@@ -100,6 +102,9 @@ impl BaseMaker<'_> {
         let Some(chain) = chain.filter(|_| self.retry_pause.is_zero()) else { return true };
         let is_long = chain.cuts >= CHAIN_CUTS_MAX || chain.bytes >= options.base_bytes.max(1);
         if is_long || lacks_objects || pieces.is_base_wanted() || self.shared.is_far_behind() {
+            return true;
+        }
+        if waited >= HEALING_PAUSE && pieces.has_new_damage() {
             return true;
         }
         if waited < options.base_interval {

@@ -159,6 +159,10 @@ impl Cutter<'_> {
             }
             Ok(stream.write(&captured.into())?)
         })?;
+        if let (Some(hole), Some(_)) = (&hole, base) {
+            // An earlier cut may have these batches. The next attempt finds them in its files, and heals them.
+            return Err(CaptureError::Failed(format!("{hole} are damaged")).into());
+        }
         let cut_bytes = stream.bytes();
         let (parts, bytes) = stream.finish_with_head()?;
         let number = shared.state.lock().last.map_or(1, |(id, _)| id.number + 1);

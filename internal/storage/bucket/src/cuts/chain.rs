@@ -87,8 +87,26 @@ impl Chain {
         bucket: &Bucket,
         each: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut chunks = bucket.read_all(self.streams().flat_map(|stream| stream.keys()));
-        for stream in self.streams() {
+        self.read_from(0, bucket, each)
+    }
+
+    /// Like [`read`](Self::read), without the whole state database.
+    pub(crate) fn read_cuts<E: From<BucketError>>(
+        &self,
+        bucket: &Bucket,
+        each: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.read_from(1, bucket, each)
+    }
+
+    fn read_from<E: From<BucketError>>(
+        &self,
+        first_stream: usize,
+        bucket: &Bucket,
+        each: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut chunks = bucket.read_all(self.streams().skip(first_stream).flat_map(|stream| stream.keys()));
+        for stream in self.streams().skip(first_stream) {
             let mut decoder = Decoder::new(stream.keys().next_back().unwrap_or_else(|| self.base.key()));
             let mut objects_left = stream.objects();
             while objects_left > 0

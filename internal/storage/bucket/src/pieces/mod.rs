@@ -3,12 +3,14 @@
 //! | module | contents |
 //! |---|---|
 //! | `pass` | copies the files of one checkpoint |
+//! | `healing` | heals damaged files from the cuts before their upload |
 //! | `repack` | joins small pieces, and empties partly used objects |
 //! | `packer` | writes the objects, and then their rows |
 //!
 //! Pins cost disk space, and the cut of a base must carry all batches since its checkpoint. So passes without pins go first,
 //! for as long as they shorten the last one.
 
+mod healing;
 mod packer;
 mod pass;
 mod repack;
@@ -38,7 +40,7 @@ use crate::bucket::Bucket;
 
 /// A pass with no more bytes than this many objects can be the last.
 const LAST_PASS_OBJECTS: u64 = 8;
-/// The last pass is repeated if a lack of space has ended its pins.
+/// The last pass is repeated if a lack of space has ended its pins, or if it has met damage.
 const LAST_PASSES_MAX: u32 = 8;
 const DAMAGED_FILES_MAX: usize = 100;
 
@@ -97,9 +99,12 @@ impl Pieces {
         let number = base_number(claim, *bases);
         let mut packer = Packer::new(&self.bucket, &self.catalog, claim, number, objects)?;
         repack::repack(&mut packer, &self.files, self.clock.wall())?;
-        let mut passes = Passes { packer, files: &self.files, compared, last_id };
+        let (damaged, beyond_healing) = Default::default();
+        let mut passes = Passes { packer, files: &self.files, compared, last_id, damaged, beyond_healing };
         let (mut bytes_before, mut last_passes) = (u64::MAX, 0);
         while last_passes < LAST_PASSES_MAX {
+            self.files.check_folders().map_err(PiecesError::Unhealed)?;
+            passes.heal()?;
             let tails = self.capture.hold_tails();
             let mut snapshot = self.files.snapshot()?;
             let bytes = passes.select(&mut snapshot)?;
@@ -116,6 +121,9 @@ impl Pieces {
             } else {
                 last_passes += 1;
             }
+        }
+        if let Some(name) = passes.damaged.first() {
+            return Err(PiecesError::Unhealed(io::Error::other(format!("{name} stays damaged"))));
         }
         Err(io::Error::other("the disk is too full to keep them until they are uploaded").into())
     }
@@ -141,6 +149,11 @@ impl Pieces {
     /// Whether eviction waits for a base.
     pub fn is_base_wanted(&self) -> bool {
         self.files.is_base_wanted()
+    }
+
+    /// Whether there is damage that no base has tried to heal.
+    pub fn has_new_damage(&self) -> bool {
+        self.files.has_new_damage()
     }
 
     /// Whether a base would erase deleted records. This looks at all logs, but makes no request.

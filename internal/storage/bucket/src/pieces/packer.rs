@@ -19,6 +19,10 @@ pub enum PiecesError {
     Bucket(#[from] BucketError),
     #[error("cannot copy the files of the data directory: {0}")]
     Local(#[from] io::Error),
+    #[error(
+        "the disk has lost data that the bucket has; if this lasts, restore the broker into an empty directory: {0}"
+    )]
+    Unhealed(io::Error),
 }
 
 /// The objects that this run has begun.

@@ -13,6 +13,7 @@ use ottla_storage_local::{
 };
 
 use super::{
+    healing::heal,
     packer::{Packer, PiecesError},
     repack::join_last_pieces,
 };
@@ -25,6 +26,10 @@ pub(super) struct Passes<'a> {
     pub(super) files: &'a Files,
     pub(super) compared: &'a mut ComparedGroups,
     pub(super) last_id: &'a mut u64,
+    /// The files that the last pass has left out because of damage.
+    pub(super) damaged: Vec<FileName>,
+    /// The files whose damaged batches the bucket lacks too. They are uploaded as they are.
+    pub(super) beyond_healing: HashSet<FileName>,
 }
 
 impl Passes<'_> {
@@ -42,10 +47,15 @@ impl Passes<'_> {
         Ok(bytes)
     }
 
-    /// Copies the groups of a snapshot. Returns `false` if some records have moved to files that it lacks.
+    /// Copies the groups of a snapshot. Returns `false` if some records have moved to files that it lacks, or need healing.
     pub(super) fn copy(&mut self, snapshot: &mut Snapshot) -> Result<bool, PiecesError> {
         let (mut is_complete, mut copied) = (true, Vec::new());
         for group in snapshot.groups.drain(..) {
+            let damaged_before = self.damaged.len();
+            // The copies of sealed files must stay until the segments have their batches intact.
+            if group.log().is_none() && damaged_before > 0 {
+                continue;
+            }
             let files = group.files()?;
             let was_compared = self.compared.get_mut(&group.log()).map(Option::take).is_some();
             let (mut copies, mut digest) = (self.copies(group.log())?, Some(LocalFile::digest(&files)));
@@ -58,13 +68,22 @@ impl Passes<'_> {
                     Ok(()) => {}
                     Err(FileError::Deleted) => digest = None,
                     Err(FileError::Moved) => (digest, is_complete) = (None, false),
+                    Err(FileError::Damaged) => {
+                        self.damaged.push(file.name);
+                        // Sealed files cannot be verified without their directory.
+                        if matches!(file.name, FileName::Directory(_)) {
+                            break;
+                        }
+                    }
                     Err(FileError::Io(error)) => {
                         return Err(io::Error::other(format!("{}: {error}", file.name)).into());
                     }
                 }
             }
-            self.remove(copies, &files)?;
-            copied.push((group.log(), digest));
+            if self.damaged.len() == damaged_before {
+                self.remove(copies, &files)?;
+                copied.push((group.log(), digest));
+            }
         }
         for log in self.packer.catalog.logs()?.into_iter().filter(|log| !snapshot.ends.contains_key(log)) {
             self.remove(self.copies(Some(log))?, &[])?;
@@ -72,7 +91,16 @@ impl Passes<'_> {
         self.packer.record()?;
         self.compared.extend(copied);
         self.compared.retain(|log, _| log.is_none_or(|log| snapshot.ends.contains_key(&log)));
-        Ok(is_complete)
+        Ok(is_complete && self.damaged.is_empty())
+    }
+
+    /// Heals the files that the last pass has left out.
+    pub(super) fn heal(&mut self) -> Result<(), PiecesError> {
+        let damaged = mem::take(&mut self.damaged);
+        if !damaged.is_empty() && !heal(self.packer.bucket, self.files, &damaged)? {
+            self.beyond_healing.extend(&damaged);
+        }
+        Ok(())
     }
 
     /// The inner error concerns only this file.
@@ -85,7 +113,10 @@ impl Passes<'_> {
     ) -> Result<Result<(), FileError>, PiecesError> {
         self.check_running()?;
         let new_id = FileId(*self.last_id + 1);
-        let mut reader = match FileReader::open(group, file, earlier, new_id, was_compared) {
+        let takes_damage = self.beyond_healing.contains(&file.name);
+        let check = |reader: &FileReader<'_>| if takes_damage { Ok(()) } else { reader.check_intact() };
+        let opened = FileReader::open(group, file, earlier, new_id, was_compared);
+        let mut reader = match opened.and_then(|reader| check(&reader).map(|()| reader)) {
             Ok(reader) => reader,
             Err(error) => return Ok(Err(error)),
         };
@@ -106,7 +137,10 @@ impl Passes<'_> {
         }
         while reader.rest() > 0 {
             let position = reader.copy.len;
-            match reader.read(self.packer.bucket.object_bytes()) {
+            match reader
+                .read(self.packer.bucket.object_bytes())
+                .and_then(|bytes| check(&reader).map(|()| bytes))
+            {
                 Ok(bytes) => self.packer.add_piece(reader.copy.id, position, bytes)?,
                 Err(error) => return Ok(Err(error)),
             }

@@ -149,8 +149,9 @@ impl Capture {
         self.logs.logs.lock().values().filter(|log| !log.is_deleted()).cloned().collect()
     }
 
-    /// `ottla init` can write this file while the broker runs.
+    /// `ottla init` can write this file while the broker runs. If it disappears, the copy keeps it.
     fn access(&self) -> Option<Vec<u8>> {
-        read_access(self.logs.readers.files.disk().as_ref(), &self.dir).map(|mark| mark.encode().into())
+        let mark = read_access(self.logs.readers.files.disk().as_ref(), &self.dir);
+        mark.map(|mark| mark.encode().into()).or_else(|| self.confirmed.lock().as_ref()?.access.clone())
     }
 }

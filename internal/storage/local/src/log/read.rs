@@ -99,7 +99,7 @@ impl Readers {
         }
     }
 
-    fn rebuild(&self, segment: &Arc<Segment>, settings: &LogSettings) {
+    pub(crate) fn rebuild(&self, segment: &Arc<Segment>, settings: &LogSettings) {
         let (log, base) = (segment.log(), segment.base());
         let Some(_names) = segment.hold_names().filter(|_| !segment.is_remote()) else { return };
         match self.open_log(segment).and_then(|file| rebuild_closed(&self.files, segment, &file, settings)) {

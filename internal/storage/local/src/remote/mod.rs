@@ -65,7 +65,7 @@ pub struct RemoteOptions {
 /// The remote files of a store.
 pub struct RemoteFiles {
     disk: Arc<RemoteDisk>,
-    catalog: Catalog,
+    pub(crate) catalog: Catalog,
     reads: Arc<RemoteReads>,
     /// Downloads and healing have their own cache, so that they never take the memory of consumers.
     copies: ExtentCache,
@@ -142,6 +142,11 @@ impl RemoteFiles {
         batches.iter().for_each(|file| segment.set_newest_timestamp(file.row.newest));
         segment.set_untimed(batches.is_none_or(|file| file.row.has_untimed));
         segment.set_remote(Part::ALL.into_iter().any(|part| self.contains(name(part))));
+    }
+
+    /// Opens the bucket's copy of any file.
+    pub(crate) fn open_copy(&self, row: CatalogFile) -> Arc<dyn DiskFile> {
+        Arc::new(RemoteFile::new(row, Some(self.reads.clone())))
     }
 
     fn path(&self, name: FileName) -> PathBuf {

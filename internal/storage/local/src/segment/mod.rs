@@ -257,6 +257,14 @@ impl Segment {
         self.len.store(active.len, Ordering::Release);
     }
 
+    /// Makes the healed end of a closed segment visible to readers.
+    pub(crate) fn extend(&self, len: u64, timestamp: TimestampMs) {
+        self.len.store(len, Ordering::Release);
+        if let Some(newest) = self.newest_timestamp() {
+            self.set_newest_timestamp(newest.max(timestamp));
+        }
+    }
+
     /// The ranges that have passed their checks. Their pages may have been evicted since.
     pub(crate) fn checked(&self) -> MutexGuard<'_, Checked> {
         self.checked.lock()

@@ -262,7 +262,9 @@ impl StateDb {
     }
 
     pub(crate) fn page_versions(&self) -> io::Result<&PageVersions> {
-        self.versions.as_ref().ok_or_else(|| io::Error::other("its pages have no checksums yet"))
+        self.versions.as_ref().ok_or_else(|| {
+            io::Error::other("its pages have no checksums yet; a start adds them if it can replace the file")
+        })
     }
 
     /// Calls `read` on the writer's thread, perhaps several times, and waits for the last result.

@@ -4,7 +4,11 @@
 //! |---|---|
 //! | `snapshot` | the files of one checkpoint, and their pins |
 //! | `reader` | compares a file with its copy, and verifies the bytes that the copy lacks |
+//! | `healer` | replaces damaged batches by those of the cuts |
+//! | `gaps` | finds their places in a segment |
 
+mod gaps;
+mod healer;
 mod reader;
 mod snapshot;
 
@@ -20,12 +24,17 @@ use std::{
 };
 
 use ottla_storage::DiskFile;
+use parking_lot::Mutex;
 
 pub use self::{
+    healer::Healer,
     reader::{FileError, FileReader},
     snapshot::{Coverage, FileGroup, LocalFile, Snapshot},
 };
-use crate::{checkpoint::CheckpointRequest, state::catalog::FileName, store::LogStore, wal::inbox::Control};
+use crate::{
+    checkpoint::CheckpointRequest, known_damage::DamagedRange, state::catalog::FileName, store::LogStore,
+    wal::inbox::Control,
+};
 
 const POLL: Duration = Duration::from_millis(5);
 /// After these times, a base does without the flush. Its cut then has the batches.
@@ -37,15 +46,18 @@ const CHECKPOINT_LIMIT: Duration = Duration::from_secs(600);
 pub struct Files {
     store: Arc<LogStore>,
     is_stopped: AtomicBool,
+    /// The damage that was known at the last snapshot.
+    seen_damage: Mutex<Vec<DamagedRange>>,
 }
 
 impl Files {
     pub(super) fn new(store: Arc<LogStore>) -> Self {
-        Self { store, is_stopped: AtomicBool::new(false) }
+        Self { store, is_stopped: AtomicBool::new(false), seen_damage: Mutex::default() }
     }
 
     /// Flushes the logs, writes a checkpoint, and pins its files.
     pub fn snapshot(&self) -> io::Result<Snapshot> {
+        *self.seen_damage.lock() = self.store.scrub.damage.ranges();
         let (sequence, (answer, answered)) = (self.flush(), mpsc::channel());
         let LogStore { logs, readers, removals, .. } = &*self.store;
         let (logs, readers, removals) = (logs.clone(), readers.clone(), removals.clone());
@@ -64,6 +76,29 @@ impl Files {
             }
         }
         Err(io::Error::other("no checkpoint was written; the disk may be full"))
+    }
+
+    /// Begins to heal files whose readers have returned [`FileError::Damaged`].
+    pub fn healer(&self, damaged: &[FileName]) -> io::Result<Healer<'_>> {
+        Healer::begin(&self.store, damaged)
+    }
+
+    /// Whether damage was found since the last snapshot, and is not healed.
+    pub fn has_new_damage(&self) -> bool {
+        let seen = self.seen_damage.lock();
+        self.store.scrub.damage.ranges().iter().any(|range| !seen.contains(range))
+    }
+
+    /// Fails if somebody has removed `logs/` or `wal/`.
+    pub fn check_folders(&self) -> io::Result<()> {
+        let files = &self.store.readers.files;
+        [files.root(), files.sealed.dir()].into_iter().try_for_each(|dir| {
+            files
+                .disk()
+                .list(dir)
+                .map(drop)
+                .map_err(|error| io::Error::other(format!("{}: {error}", dir.display())))
+        })
     }
 
     /// Lets the keeper replace the checkpoint if it is damaged.

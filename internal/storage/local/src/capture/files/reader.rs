@@ -1,6 +1,7 @@
 //! Reads the bytes of a file that its copy lacks, and verifies them.
 //!
 //! Damage marks the copy, and the reading goes on. Lost bytes read as zeros, so the batches after them keep their positions.
+//! The caller uploads such bytes only if [healing](super::Healer) has found no better ones.
 
 use std::{
     io::{self, ErrorKind},
@@ -8,14 +9,14 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{Offset, TimestampMs};
+use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{Access, DiskFile, FileKind, Log};
 
-use super::snapshot::{FileGroup, LocalFile, Origin};
+use super::snapshot::{FileGroup, LocalFile, Origin, UnsortedStarts};
 use crate::{
     bad_blocks::{is_bad_block, read_around_bad_blocks},
     gate::{Backlog, PIECE},
-    log::{Readers, read_batch, view::TailEntry},
+    log::{LocalLog, Readers, read_batch, view::TailEntry},
     sealed::{
         directory::Directory,
         list::{SealedFile, has_directory},
@@ -36,6 +37,8 @@ pub enum FileError {
     Deleted,
     /// Its records have moved into files that only a later snapshot has.
     Moved,
+    /// It has damage that the cuts may heal.
+    Damaged,
     Io(io::Error),
 }
 
@@ -56,6 +59,9 @@ pub struct FileReader<'a> {
     file: Option<Arc<dyn DiskFile>>,
     /// The position of the next batch to verify, and its offset if that is known.
     next_batch: (u64, Option<Offset>),
+    has_read: bool,
+    /// Whether this reader has met damage. The copy can also have that of earlier bases.
+    has_met_damage: bool,
 }
 
 impl<'a> FileReader<'a> {
@@ -88,6 +94,20 @@ impl<'a> FileReader<'a> {
         self.local.len.saturating_sub(self.copy.len)
     }
 
+    /// Fails if the bytes so far must be healed before their upload. A restored broker rebuilds the other files.
+    pub fn check_intact(&self) -> Result<(), FileError> {
+        let is_damaged = match &self.local.origin {
+            Origin::Segment(log, listed, Part::Log, _) => {
+                self.has_met_damage || self.lacks_neighbours(log, listed.end)?
+            }
+            Origin::Segment(_, _, Part::TxnIndex, _) | Origin::Sealed(..) | Origin::Directory(_) => {
+                self.has_met_damage
+            }
+            Origin::Segment(..) | Origin::Memory(_) => false,
+        };
+        if is_damaged { Err(FileError::Damaged) } else { Ok(()) }
+    }
+
     /// Reads at most `max` further bytes.
     pub fn read(&mut self, max: usize) -> Result<Vec<u8>, FileError> {
         self.check_needed()?;
@@ -101,6 +121,7 @@ impl<'a> FileReader<'a> {
         if !is_intact(self.verify_batches(from))? || !is_whole {
             self.note_damage()?;
         }
+        self.has_read = true;
         self.copy.identity.sample = self.copy.sample(file.as_ref())?;
         Ok(bytes)
     }
@@ -114,7 +135,16 @@ impl<'a> FileReader<'a> {
             .disk()
             .modified(&path(readers, local.name))
             .unwrap_or_else(|_| readers.clock.wall());
-        let mut reader = Self { copy, readers, local, segment: None, file: None, next_batch: (0, None) };
+        let mut reader = Self {
+            copy,
+            readers,
+            local,
+            segment: None,
+            file: None,
+            next_batch: (0, None),
+            has_read: false,
+            has_met_damage: false,
+        };
         reader.check_needed()?;
         let opened = match &local.origin {
             Origin::Memory(bytes) => {
@@ -126,13 +156,29 @@ impl<'a> FileReader<'a> {
                 reader.next_batch.1 = Some(segment.base());
                 open_part(readers, segment, *part)
             }
-            Origin::Sealed(_) | Origin::Directory(_) => open_sealed(readers, local.name),
+            Origin::Sealed(..) | Origin::Directory(_) => open_sealed(readers, local.name),
         };
         reader.file = opened.as_ref().ok().cloned();
         if !is_intact(opened.and_then(|file| reader.verify_whole(file)))? {
             reader.note_damage()?;
         }
         Ok(reader)
+    }
+
+    /// Whether batches before or after the segment were removed while no broker ran.
+    fn lacks_neighbours(&self, log: &LocalLog, end: Offset) -> io::Result<bool> {
+        let (Some(segment), Some(file), false) = (&self.segment, &self.file, self.has_read) else {
+            return Ok(false);
+        };
+        let mut last = [0; HEADER_SIZE];
+        if self.rest() == 0 && !segment.has_gaps() && !self.copy.is_damaged {
+            read_around_bad_blocks(file.as_ref(), &mut last, self.copy.identity.last_batch)?;
+        }
+        let is_cut = self.local.len < self.copy.len;
+        let (start, first) = log.with(|view| (view.log_start, view.segments.first().map(|it| it.base())));
+        Ok(is_cut
+            || BatchHeader::parse(&last).is_ok_and(|it| it.next_offset() < end)
+            || (first == Some(segment.base()) && start < segment.base()))
     }
 
     fn finds_damage(mut self) -> Result<bool, FileError> {
@@ -156,14 +202,14 @@ impl<'a> FileReader<'a> {
         self.check_needed()?;
         let sealed = &self.readers.files.sealed;
         let has_moved = match &self.local.origin {
-            Origin::Sealed(file) => sealed.get(file.sequence).is_none(),
+            Origin::Sealed(file, _) => sealed.get(file.sequence).is_none(),
             Origin::Directory(number) => !has_directory(&sealed.list(), *number),
             _ => self.segment.as_ref().is_some_and(|it| it.retired_file(Part::Log).is_some()),
         };
         if has_moved {
             return Err(FileError::Moved);
         }
-        (self.copy.is_damaged, self.copy.has_untimed) = (true, true);
+        (self.copy.is_damaged, self.copy.has_untimed, self.has_met_damage) = (true, true, true);
         if let Some(segment) = &self.segment {
             self.copy.newest = self.copy.newest.max(segment.newest_timestamp().unwrap_or(self.copy.modified));
             self.readers.suspect(segment);
@@ -198,7 +244,9 @@ impl<'a> FileReader<'a> {
                 let is_intact = self.verify_segment(&segment, copied)?;
                 Ok(is_intact && (self.rest() > 0 || self.next_batch.1 >= Some(listed.end)))
             }
-            (Origin::Sealed(sealed), _, Some(file)) if self.rest() == 0 => self.verify_sealed(*sealed, file),
+            (Origin::Sealed(sealed, starts), _, Some(file)) if !self.has_read => {
+                self.verify_sealed(*sealed, starts, file)
+            }
             _ => Ok(true),
         }
     }
@@ -228,13 +276,20 @@ impl<'a> FileReader<'a> {
     }
 
     /// The directory is verified as a file of its own, and without it no batch can be blamed.
-    fn verify_sealed(&self, sealed: SealedFile, file: Arc<dyn DiskFile>) -> io::Result<bool> {
+    fn verify_sealed(
+        &self,
+        sealed: SealedFile,
+        starts: &UnsortedStarts,
+        file: Arc<dyn DiskFile>,
+    ) -> io::Result<bool> {
         let SealedFile { sequence, number, len, directory } = sealed;
         let Ok(listing) = open_sealed(self.readers, FileName::Directory(directory)) else { return Ok(true) };
         let header = FileHeader { sequence, file_len: len, ..FileHeader::default() };
         let wal = Arc::new(WalFile { file, header, number });
         let batches = Directory { file: listing, number: directory }.entries().map_while(Result::ok);
-        for batch in batches.filter(|batch| batch.file == sequence) {
+        for batch in batches.filter(|batch| {
+            batch.file == sequence && starts.get(&batch.log).is_some_and(|start| batch.next > *start)
+        }) {
             read_batch(&TailEntry::from_sealed(&batch, wal.clone()).ok_or(ErrorKind::InvalidData)?)?;
         }
         Ok(true)
@@ -249,9 +304,18 @@ pub(super) fn open_part(
     if part == Part::Log { Ok(Arc::new(readers.open_log(segment)?)) } else { readers.files.of(segment, part) }
 }
 
-/// Opens by the name, which a pinned file keeps after its release.
+/// Opens by the name, which a pinned file keeps after its release. A file that somebody has removed may still be open.
 pub(super) fn open_sealed(readers: &Readers, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
-    readers.files.disk().open(&path(readers, name), Access::Read, FileKind::Cached)
+    let sealed = &readers.files.sealed;
+    readers.files.disk().open(&path(readers, name), Access::Read, FileKind::Cached).or_else(
+        |error| match name {
+            FileName::Sealed(number) => {
+                Ok(sealed.wal_file(sealed.by_number(number).ok_or(error)?.sequence)?.file.clone())
+            }
+            FileName::Directory(number) => Ok(sealed.directory(number)?.file),
+            FileName::Segment(..) => Err(error),
+        },
+    )
 }
 
 fn path(readers: &Readers, name: FileName) -> PathBuf {
@@ -259,7 +323,7 @@ fn path(readers: &Readers, name: FileName) -> PathBuf {
 }
 
 /// Turns the errors that mean damage into `false`. Others, such as too many open files, say nothing about the bytes.
-fn is_intact(checked: io::Result<bool>) -> io::Result<bool> {
+pub(super) fn is_intact(checked: io::Result<bool>) -> io::Result<bool> {
     match checked {
         Err(error)
             if is_bad_block(&error)

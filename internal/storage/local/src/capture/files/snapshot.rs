@@ -49,6 +49,9 @@ pub struct FileGroup {
     pins: (Vec<Arc<Segment>>, Option<SealedPin>),
 }
 
+/// For each log with unsorted records, the first offset that needs a sealed file.
+pub(super) type UnsortedStarts = Arc<SortedMap<LogId, Offset>>;
+
 enum Members {
     Log {
         log: Arc<LocalLog>,
@@ -56,7 +59,7 @@ enum Members {
         active: Option<ActiveSegment>,
         indexes: Vec<TxnIndex>,
     },
-    Sealed(Vec<SealedFile>),
+    Sealed(Vec<SealedFile>, UnsortedStarts),
 }
 
 #[derive(Clone)]
@@ -81,7 +84,7 @@ pub(super) enum Origin {
     Segment(Arc<LocalLog>, ListedSegment, Part, Option<u32>),
     /// The content of a `.cleaned` file.
     Memory(Vec<u8>),
-    Sealed(SealedFile),
+    Sealed(SealedFile, UnsortedStarts),
     Directory(u64),
 }
 
@@ -93,19 +96,24 @@ impl Snapshot {
         removals: &Arc<Removals>,
     ) -> Option<Self> {
         let mut coverage = Coverage { layout: layout(logs, readers), closed: Vec::new() };
-        let (mut groups, mut ends) = (Vec::new(), SortedMap::new());
+        let (mut groups, mut ends, mut starts) = (Vec::new(), SortedMap::new(), SortedMap::new());
         for (id, saved) in written.current().logs.iter() {
             // A log that the start has not recovered keeps its copy as it is.
             let log = logs.lock().get(id).cloned();
             if log.as_ref().is_none_or(|log| !log.is_deleted()) {
                 ends.insert(*id, saved.unsorted.map_or(saved.flushed_end, |it| it.end));
+                starts.extend(saved.unsorted.map(|_| (*id, saved.flushed_end.max(saved.log_start))));
                 groups.extend(log.map(|log| FileGroup::of_log(log, saved, readers, &mut coverage)));
             }
         }
         groups.lean_sort_by_key(|group| (!group.pins.0.first().is_some_and(|it| it.has_gaps()), group.log()));
         let sealed = written.current().sealed.clone();
         let pins = (Vec::new(), (!sealed.is_empty()).then(|| removals.pin_sealed()));
-        groups.push(FileGroup { readers: readers.clone(), members: Members::Sealed(sealed), pins });
+        groups.push(FileGroup {
+            readers: readers.clone(),
+            members: Members::Sealed(sealed, Arc::new(starts)),
+            pins,
+        });
         Some(Self { groups, ends, coverage, checkpoint: written.file()? })
     }
 
@@ -166,7 +174,7 @@ impl FileGroup {
             Members::Log { log, segments, active, indexes } => {
                 segments.iter().for_each(|listed| add_segment(log, listed, *active, indexes, &mut files));
             }
-            Members::Sealed(sealed) => {
+            Members::Sealed(sealed, starts) => {
                 let mut add = |name, len, generation, origin| {
                     files.push(LocalFile { name, len, generation, is_rebuilt: false, origin });
                 };
@@ -179,7 +187,12 @@ impl FileGroup {
                         Origin::Directory(number),
                     );
                     for file in group {
-                        add(FileName::Sealed(file.number), file.len, file.sequence, Origin::Sealed(*file));
+                        add(
+                            FileName::Sealed(file.number),
+                            file.len,
+                            file.sequence,
+                            Origin::Sealed(*file, starts.clone()),
+                        );
                     }
                 }
             }
@@ -190,6 +203,8 @@ impl FileGroup {
     fn directory_len(&self, number: u64) -> io::Result<u64> {
         let files = &self.readers.files;
         let len = files.disk().file_len(&files.sealed.path(sealed::FileName::Directory(number)));
+        // A file that somebody has removed may still be open.
+        let len = len.or_else(|_| files.sealed.directory(number)?.file.len());
         len.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(0) } else { Err(error) })
     }
 

@@ -53,7 +53,7 @@ impl PageVersions {
 
     /// Fails if a page is outdated. That may show only after all pages were read.
     pub(crate) fn check_sum(&self) -> io::Result<()> {
-        if self.ledger.lock().has_wrong_sum() { Err(invalid(OUTDATED_PAGES)) } else { Ok(()) }
+        if self.ledger.lock().has_wrong_sum() { Err(needs_repair(OUTDATED_PAGES)) } else { Ok(()) }
     }
 }
 
@@ -106,7 +106,7 @@ impl<'a> CommittedPages<'a> {
             Some(_) => ledger.lock().damage.set_journal(true),
             None => ledger.lock().damage.set_page(number, true),
         }
-        Err(invalid(&bad_pages(number, 1)))
+        Err(needs_repair(&bad_pages(number, 1)))
     }
 }
 
@@ -159,6 +159,10 @@ impl StateCopy {
         };
         Ok((page, seal.ok_or_else(|| invalid(&format!("page {number} of the state database is missing")))?))
     }
+}
+
+fn needs_repair(what: &str) -> io::Error {
+    invalid(&format!("{what}; stop the broker and run `ottla storage repair`, or restore it from the bucket"))
 }
 
 fn invalid(what: &str) -> io::Error {

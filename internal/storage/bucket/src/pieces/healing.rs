@@ -1,0 +1,34 @@
+//! Heals the damaged files of a pass from the newest cuts.
+
+use ottla_storage_local::{capture::files::Files, catalog::FileName};
+
+use super::packer::PiecesError;
+use crate::{
+    bucket::{Bucket, BucketError},
+    cuts::{Chain, ChainError, Item, Target},
+};
+
+/// Returns `false` if the bucket has none of the damaged batches. It reads the cuts as far as a restore could.
+pub(super) fn heal(bucket: &Bucket, files: &Files, damaged: &[FileName]) -> Result<bool, PiecesError> {
+    let found = match Chain::find(bucket, Target::Newest) {
+        Err(ChainError::Gap { last_usable, .. }) => Chain::find(bucket, Target::At(last_usable)),
+        found => found,
+    };
+    let chain = match found {
+        Ok(chain) => chain,
+        Err(ChainError::Bucket(error)) => return Err(error.into()),
+        Err(_) => return Ok(false),
+    };
+    let mut healer = files.healer(damaged).map_err(PiecesError::Unhealed)?;
+    let read = chain.read_cuts(bucket, &mut |item| match item {
+        Item::Batches { log, bytes } => healer.offer(log, bytes).map_err(PiecesError::Unhealed),
+        _ => Ok(()),
+    });
+    let has_healed = healer.finish()?;
+    match read {
+        Ok(()) | Err(PiecesError::Bucket(BucketError::Missing(_) | BucketError::Damaged(_))) => {
+            Ok(has_healed)
+        }
+        Err(error) => Err(error),
+    }
+}
