@@ -121,6 +121,28 @@ fn a_repair_without_the_catalog_or_the_checkpoint_is_refused() {
     }
 }
 
+#[test]
+fn a_repair_of_a_truncated_database_keeps_the_remote_segments() {
+    let (machine, ..) = evicted();
+    let state = fs::File::options().write(true).open(machine.path().join("state.db")).unwrap();
+    for pages in (0..state.metadata().unwrap().len() / 4096).rev().step_by(3) {
+        state.set_len(pages * 4096).unwrap();
+        match Repair::plan(machine.path()) {
+            Ok(repair) => assert!(repair.to_string().contains("No lost record"), "{pages}: {repair}"),
+            Err(error) => assert!(matches!(error, RepairError::NeedsBucket { .. }), "{pages}: {error}"),
+        }
+    }
+}
+
+#[test]
+fn a_repair_does_not_take_a_wholly_remote_log_for_empty() {
+    let machine = evicted().0.other();
+    machine.take_over(Target::Newest).close();
+    fs::remove_file(machine.path().join("state.db")).unwrap();
+    fs::remove_dir_all(machine.path().join("checkpoint")).unwrap();
+    assert_needs_bucket(&machine);
+}
+
 /// Writes a batch for each word: a producer, and `r` for a record, `c` for a commit or `a` for an abort.
 fn write(store: &Store, log: LogId, script: &str, sequences: &mut HashMap<i64, i32>) {
     for word in script.split(' ') {

@@ -247,7 +247,11 @@ fn find_plan(
     }
     let disk = topics.remote.shown_on(disk.clone());
     let Some(mut plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(None) };
-    let may_have_remote = !topics.remote.files.is_empty() || plan.logs.iter().any(LogPlan::has_lost);
+    // Without the checkpoint, a log whose files are all remote looks empty.
+    let may_have_remote = !topics.remote.files.is_empty()
+        || !plan.has_whole_checkpoint
+        || plan.has_gap
+        || plan.logs.iter().any(LogPlan::has_lost);
     if has_bucket(dir) && may_have_remote && salvage.is_some_and(Salvage::affects_catalog) {
         return Err(RepairError::NeedsBucket {
             what: "state.db has lost its list of the files in the bucket".into(),

@@ -50,6 +50,8 @@ pub(super) struct Losses {
     pub(super) lacks_cluster_id: bool,
     pub(super) lacks_users: bool,
     pub(super) lacks_catalog: bool,
+    /// Whether the schema is so damaged that a catalog could be gone without a trace.
+    pub(super) may_hide_catalog: bool,
     pub(super) removed_users: Vec<String>,
     pub(super) denies_all: bool,
 }

@@ -82,7 +82,9 @@ impl Salvage {
 
     /// Whether the catalog may have lost files, or their places in the bucket.
     pub fn affects_catalog(&self) -> bool {
-        self.losses.affects(&super::catalog_tables::NAMES)
+        self.losses.may_hide_catalog
+            || self.losses.lacks_catalog
+            || self.losses.affects(&catalog_tables::NAMES)
     }
 
     /// The rows that the new database leaves out, because their producers may have begun other transactions since.

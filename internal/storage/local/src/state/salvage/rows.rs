@@ -95,8 +95,11 @@ pub(super) fn copy(pages: &Pages, db: &Connection, losses: &mut Losses) -> rusql
     for table in &tables {
         let is_whole = match roots.get(&table.name) {
             Some(root) => copy_tree(&mut trees, *root, table, db, losses)?,
-            // Most databases have no catalog. Its stray rows show a loss.
-            None if catalog_tables::NAMES.contains(&&*table.name) => true,
+            // Most databases have no catalog. The report names a loss only if stray rows show one.
+            None if catalog_tables::NAMES.contains(&&*table.name) => {
+                losses.may_hide_catalog |= !has_all_roots;
+                true
+            }
             // Older formats lack some tables. Before there were settings, topics kept all records by default.
             None => has_all_roots && table.name != "settings",
         };
