@@ -81,13 +81,19 @@ impl Chain {
         self.cuts.last().unwrap_or(&self.base.cut)
     }
 
+    /// The number of objects that [`read`](Self::read) downloads.
+    pub(crate) fn objects(&self) -> u64 {
+        self.streams().map(|stream| stream.objects()).fold(0, u64::saturating_add)
+    }
+
     /// Sends the items of the whole state database, of the base, and of each cut, in this order.
     pub fn read<E: From<BucketError>>(
         &self,
         bucket: &Bucket,
+        after_object: &dyn Fn(),
         each: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.read_from(0, bucket, each)
+        self.read_from(0, bucket, after_object, each)
     }
 
     /// Like [`read`](Self::read), without the whole state database.
@@ -96,13 +102,14 @@ impl Chain {
         bucket: &Bucket,
         each: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.read_from(1, bucket, each)
+        self.read_from(1, bucket, &|| (), each)
     }
 
     fn read_from<E: From<BucketError>>(
         &self,
         first_stream: usize,
         bucket: &Bucket,
+        after_object: &dyn Fn(),
         each: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut chunks = bucket.read_all(self.streams().skip(first_stream).flat_map(|stream| stream.keys()));
@@ -113,7 +120,10 @@ impl Chain {
                 && let Some(chunk) = chunks.next().transpose()?
             {
                 decoder.push(&chunk.bytes, each)?;
-                objects_left -= u64::from(chunk.is_last);
+                if chunk.is_last {
+                    objects_left -= 1;
+                    after_object();
+                }
             }
             decoder.finish()?;
             if let Some((_, cut)) = stream.head {

@@ -81,7 +81,7 @@ impl<'a> BucketCheck<'a> {
     }
 
     fn chain(&mut self, base: &'a Base, chain: &Chain) -> Result<(), RestoreError> {
-        read_chain(self.bucket, chain, self.state_file, &mut |item| {
+        read_chain(self.bucket, chain, self.state_file, &|| (), &mut |item| {
             if let Item::Hole { log, offsets } = item {
                 let (first, last) = (offsets.start, offsets.end.0 - 1);
                 self.problem(format!(

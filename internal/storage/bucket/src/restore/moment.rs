@@ -36,10 +36,10 @@ impl RestoredMoment {
         chain: Chain,
         progress: &Progress,
     ) -> Result<Self, RestoreError> {
-        let step = progress.step("downloading the latest changes", chain.cuts.len() as u64 + 1, Unit::Parts);
+        let step = progress.step("downloading the latest changes", chain.objects(), Unit::Objects);
         let (mut checkpoint, mut clock, mut access) = (Vec::new(), Vec::new(), None);
         let (mut logs, mut holes) = (None, Vec::new());
-        read_chain(bucket, &chain, &directory.state_file(), &mut |item| {
+        read_chain(bucket, &chain, &directory.state_file(), &|| step.add(1), &mut |item| {
             if let Item::File { kind, at, bytes } = item {
                 let file = match kind {
                     FileKind::Checkpoint => &mut checkpoint,
@@ -67,8 +67,7 @@ impl RestoredMoment {
                     logs.append_hole(log, offsets.clone())?;
                     holes.extend((holes.len() < HOLES_MAX).then_some((log, offsets)));
                 }
-                Item::End(_) => step.add(1),
-                Item::File { .. } | Item::Pages(_) => {}
+                Item::End(_) | Item::File { .. } | Item::Pages(_) => {}
             }
             Ok(())
         })?;
@@ -82,11 +81,12 @@ pub(super) fn read_chain(
     bucket: &Bucket,
     chain: &Chain,
     state_file: &Path,
+    after_object: &dyn Fn(),
     each: &mut dyn FnMut(Item<'_>) -> io::Result<()>,
 ) -> Result<(), RestoreError> {
     let mut state = StateCopy::create(state_file).map_err(failed(state_file))?;
     let mut earlier = TimestampMs(chain.base.cut.time.0.saturating_sub(1));
-    let read = chain.read(bucket, &mut |item| {
+    let read = chain.read(bucket, after_object, &mut |item| {
         match item {
             Item::Pages(pages) => return state.apply(pages).map_err(failed(state_file)),
             Item::End(cut) => earlier = cut.time,
