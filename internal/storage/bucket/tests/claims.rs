@@ -215,10 +215,11 @@ fn a_folder_that_is_not_mounted_is_an_outage() {
     let (root, dir) = (tempfile::tempdir().unwrap(), Directory::new());
     let [mount, away] = ["mount", "away"].map(|name| root.path().join(name));
     let bucket = folder(&mount);
-    assert!(dir.check(&bucket).unwrap_err().to_string().contains("mounted?"));
+    assert!(dir.check(&bucket).unwrap_err().to_string().contains("is mounted"));
     fs::create_dir(&mount).unwrap();
-    assert!(claims::shares_file_system(dir.path(), bucket.url()));
+    assert!(!claims::shares_file_system(dir.path(), bucket.url()));
     let claim = dir.start(&bucket).unwrap();
+    assert!(claims::shares_file_system(dir.path(), bucket.url()));
 
     fs::rename(&mount, &away).unwrap();
     fs::create_dir(&mount).unwrap();

@@ -52,7 +52,7 @@ impl Folder {
         });
         result.await.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
             let advice = match error.kind() {
-                ErrorKind::NotFound => "; does the folder exist, and is its disk mounted?",
+                ErrorKind::NotFound => "; check that the folder exists, and that its disk is mounted",
                 ErrorKind::ReadOnlyFilesystem => "; under systemd, add the folder to ReadWritePaths",
                 _ => "",
             };

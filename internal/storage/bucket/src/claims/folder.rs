@@ -4,12 +4,14 @@ use std::{os::unix::fs::MetadataExt, path::Path};
 
 use ottla_storage::bucket_folder;
 
-use super::ClaimError;
+use super::{ClaimError, stored};
 
-/// Whether the bucket is a folder on the file system of the data directory. An unused mount point looks like that.
+/// Whether the bucket is a folder with a copy on the file system of the data directory. An empty mount point has no copy.
 pub fn shares_file_system(dir: &Path, url: &str) -> bool {
     let device = |path: &Path| path.metadata().ok().map(|about| about.dev());
-    bucket_folder(url).and_then(device).is_some_and(|folder| Some(folder) == device(dir))
+    bucket_folder(url)
+        .and_then(|folder| device(&folder.join(stored::PREFIX)))
+        .is_some_and(|folder| Some(folder) == device(dir))
 }
 
 pub(super) fn refuse_nested(dir: &Path, url: &str) -> Result<(), ClaimError> {

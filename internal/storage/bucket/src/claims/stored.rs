@@ -6,7 +6,7 @@ use ottla_storage::{BUCKET_TOKEN_KEY, Creation, SINGLE_BROKER_TOKEN};
 use super::ClaimError;
 use crate::bucket::{Bucket, BucketError};
 
-const PREFIX: &str = "claims";
+pub(super) const PREFIX: &str = "claims";
 
 /// A claim in the bucket, compared with a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

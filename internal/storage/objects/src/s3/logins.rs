@@ -50,7 +50,8 @@ pub(super) fn google(
         builder = builder.with_service_account_key(key.trim_start_matches('\u{feff}'));
     } else if !options.uses_instance_role {
         return Err(wrong(
-            "the bucket needs credentials: set GOOGLE_APPLICATION_CREDENTIALS, or in Google Cloud cluster.bucket.instance.role=true",
+            "the bucket needs credentials: set GOOGLE_APPLICATION_CREDENTIALS, or in Google Cloud \
+             bucket.instance.role=true (in a cluster, cluster.bucket.instance.role=true)",
         ));
     }
     (builder.clone().build())
@@ -72,7 +73,10 @@ pub(super) fn azure(
     let (login, variables) = (AZURE_LOGINS.into_iter().find(|(_, variables)| variables.iter().all(is_set)))
         .or(options.uses_instance_role.then_some(("managed_identity", &[CLIENT])))
         .ok_or_else(|| {
-            wrong("the bucket needs credentials: set AZURE_STORAGE_KEY, or in Azure cluster.bucket.instance.role=true")
+            wrong(
+                "the bucket needs credentials: set AZURE_STORAGE_KEY, or in Azure \
+                 bucket.instance.role=true (in a cluster, cluster.bucket.instance.role=true)",
+            )
         })?;
     let mut builder = MicrosoftAzureBuilder::new()
         .with_account(account)

@@ -86,7 +86,7 @@ pub enum S3Error {
     /// There are no credentials.
     #[error(
         "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or on EC2 \
-         cluster.bucket.instance.role=true"
+         bucket.instance.role=true (in a cluster, cluster.bucket.instance.role=true)"
     )]
     Credentials,
     /// The endpoint is wrong.
