@@ -38,6 +38,10 @@ struct Link {
     is_down: bool,
     delay: Duration,
     stalled_prefix: Option<String>,
+    refused_prefix: Option<String>,
+    quota: Option<usize>,
+    /// The bytes per second of all downloads, which take turns.
+    download_rate: Option<Arc<tokio::sync::Mutex<u32>>>,
     faulty_percent: u64,
     ignores_conditions: bool,
     requests: [u64; BucketCall::ALL.len()],
@@ -76,9 +80,24 @@ impl SimBucket {
         self.link.lock().delay = delay;
     }
 
+    /// Lets all downloads share this many bytes per second.
+    pub fn set_download_rate(&self, rate: u32) {
+        self.link.lock().download_rate = Some(Arc::new(rate.into()));
+    }
+
     /// Makes the calls for keys with this prefix wait.
     pub fn stall(&self, prefix: Option<&str>) {
         self.link.lock().stalled_prefix = prefix.map(Into::into);
+    }
+
+    /// Makes the calls for keys with this prefix fail.
+    pub fn refuse(&self, prefix: Option<&str>) {
+        self.link.lock().refused_prefix = prefix.map(Into::into);
+    }
+
+    /// Makes all writes fail while the objects have at least this many bytes.
+    pub fn set_quota(&self, bytes: usize) {
+        self.link.lock().quota = Some(bytes);
     }
 
     /// Sets the share of calls that are refused, lose their answer, take effect late, or never end.
@@ -142,7 +161,11 @@ impl SimBucket {
             sleep(STALL_PAUSE).await;
         }
         let refusal = ObjectError::Failed("503 Service Unavailable".into());
-        if self.link.lock().is_down {
+        let is_refused =
+            self.link.lock().refused_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix));
+        let is_full =
+            matches!(kind, BucketCall::Put) && self.link.lock().quota.is_some_and(|it| self.bytes() >= it);
+        if is_refused || is_full || self.link.lock().is_down {
             return Err(refusal);
         }
         let (contents, key) = (self.contents.clone(), key.to_owned());
@@ -187,6 +210,13 @@ impl Objects for SimBucket {
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let bytes = self.revision(key).await?.ok_or_else(|| ObjectError::Missing(key.into()))?.bytes;
         let [start, end] = [range.start, range.end].map(|at| at.min(bytes.len() as u64) as usize);
+        let rate = self.link.lock().download_rate.clone();
+        if let Some(rate) = rate {
+            for packet in bytes[start..end].chunks(8 << 10) {
+                let turn = rate.lock().await;
+                sleep(Duration::from_secs(packet.len() as u64) / *turn).await;
+            }
+        }
         Ok(bytes.slice(start..end))
     }
 

@@ -2,15 +2,18 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
+use ottla_storage::BUCKET_TOKEN_KEY;
 use ottla_storage_local::{
     catalog::ObjectId,
-    remote::{ObjectSource, PendingRead, RemoteError, RemoteOptions},
+    remote::{ObjectSource, PendingRead, Probe, RemoteError, RemoteOptions},
 };
 
 use crate::bucket::{Bucket, BucketError};
 
 /// A consumer gets its error well before its request times out, which takes 30 s by default.
 const READ_LIMIT: Duration = Duration::from_secs(10);
+/// A probe costs requests, and its consumer may have left.
+const PROBE_LIMIT: Duration = Duration::from_mins(10);
 
 pub(crate) fn remote_options(bucket: &Bucket) -> RemoteOptions {
     RemoteOptions { source: Arc::new(bucket.with_time_limit(READ_LIMIT)), memory_bytes: bucket.cache_bytes() }
@@ -25,5 +28,11 @@ impl ObjectSource for Bucket {
                 BucketError::Unavailable(_) => RemoteError::Unavailable(error.to_string()),
             })
         })
+    }
+
+    fn probe(&self, object: Option<ObjectId>) -> Probe {
+        let key = object.map_or_else(|| BUCKET_TOKEN_KEY.into(), ObjectId::key);
+        let probe = self.with_time_limit(PROBE_LIMIT).start_probe(key);
+        Box::new(move || probe.has_ended())
     }
 }

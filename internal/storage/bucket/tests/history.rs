@@ -185,6 +185,48 @@ fn nothing_expires_before_the_broker_has_set_the_history() {
     });
 }
 
+#[test]
+fn a_start_makes_room_for_its_claim_in_a_full_bucket() {
+    simulate(2, |seed| {
+        let (mut machine, store) = start(seed);
+        let one = replace(&store, "one");
+        replace(&store, "two");
+        store.close();
+        machine.sim.set_quota(machine.sim.bytes());
+        machine.copy.history = Duration::from_secs(100);
+        let store = machine.try_open(None).unwrap();
+        store.append(LOG, "six");
+        pass_seconds(70);
+        assert_eq!(words(&machine, Target::Cut(one)).unwrap(), "one");
+        pass_seconds(100);
+        assert_eq!(store.cases("backup-fails"), [""; 0]);
+        assert_eq!(words(&machine, Target::Newest).unwrap(), "two six");
+        check_all_moments(&machine);
+    });
+}
+
+#[test]
+fn failed_cuts_and_bases_leave_no_objects() {
+    simulate(2, |seed| {
+        for is_base in [false, true] {
+            let machine = Machine::new(seed);
+            let store = machine.open();
+            store.append(store.create(1), &"one".repeat(500_000));
+            if is_base {
+                store.cut();
+            }
+            let before = keys_with(&machine, "one");
+            machine.sim.set_quota(machine.sim.bytes() + 1_000_000);
+            store.copier().base_now().unwrap_err();
+            assert_eq!(keys_with(&machine, "one"), before);
+            machine.sim.set_quota(usize::MAX);
+            store.base();
+            assert_eq!(words(&machine, Target::Newest).unwrap(), "one");
+            check_all_moments(&machine);
+        }
+    });
+}
+
 /// The old broker stands still at each kind of request, while it deletes its history, or while it copies. That request arrives after the
 /// successor has restored the oldest remaining moment or the newest, and has deleted all earlier ones.
 #[test]

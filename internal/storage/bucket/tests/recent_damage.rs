@@ -179,11 +179,13 @@ fn a_reader_causes_a_base_and_only_a_batch_that_no_cut_has_stays_a_hole() {
         fill(&store, LOG, 100..110);
         flush(&store);
         change(&segment(&machine, 96), |bytes| [35_000, 45_000].into_iter().for_each(|at| bytes[at] ^= 1));
+        let bases = || cuts::bases(&machine.bucket()).unwrap().len();
+        let before = bases();
         for _ in 0..60 {
             assert!(read(&store, LOG, 100, 1).is_err());
             pass_seconds(5);
         }
-        assert!((3..=4).contains(&cuts::bases(&machine.bucket()).unwrap().len()));
+        assert!((1..=2).contains(&(bases() - before)), "{} bases after {before}", bases());
         assert_eq!(store.cases("backup-lacks-records").len(), 1);
         for store in [&store, &machine.restore(Target::Newest).unwrap()] {
             assert_eq!(

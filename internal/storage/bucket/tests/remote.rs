@@ -135,6 +135,31 @@ fn a_hanging_bucket_delays_no_start_no_local_read_and_no_retention() {
 }
 
 #[test]
+fn only_the_first_read_waits_for_a_failing_bucket_or_object_and_a_condition_names_it() {
+    simulate(1, |seed| {
+        for (is_whole, hangs) in [(true, true), (true, false), (false, true), (false, false)] {
+            let (machine, store, logs) = restored(&Machine::new(seed), 2, 40);
+            let prefix = if is_whole { String::new() } else { objects_of(&store, ".log").remove(0) };
+            let fail = |prefix| if hangs { machine.sim.stall(prefix) } else { machine.sim.refuse(prefix) };
+            fail(Some(&prefix));
+            read(&store, logs[0], 0, 1).unwrap_err();
+            for _ in 0..3 {
+                pass_seconds(11);
+                let began = machine.clock.monotonic();
+                assert!(matches!(read(&store, logs[0], 0, 1), Err(ReadError::Failed(_))));
+                assert_eq!(read(&store, logs[1], 0, 1).is_err(), is_whole);
+                assert!(machine.clock.monotonic() - began < Duration::from_millis(400));
+            }
+            assert_eq!(store.cases("backup-reads-fail").len(), 1 + usize::from(is_whole));
+            fail(None);
+            pass_seconds(3);
+            assert!(logs.iter().all(|log| store.values(*log) == values(0..40)));
+            assert_eq!(store.cases("backup-reads-fail"), [""; 0]);
+        }
+    });
+}
+
+#[test]
 fn consumers_that_exceed_the_cache_download_each_byte_about_once() {
     simulate(1, |seed| {
         let mut first = Machine::new(seed);
@@ -239,6 +264,20 @@ fn a_download_survives_faults_restarts_and_deletions_and_compaction_follows() {
 }
 
 #[test]
+fn a_download_uses_most_of_a_slow_link() {
+    simulate(1, |seed| {
+        let mut first = Machine::new(seed);
+        first.settings.segment_bytes = 8 << 20;
+        let (machine, store, logs) = restored(&first, 1, 300);
+        machine.sim.set_download_rate(60_000);
+        stop_tiering(&machine, &store, logs[0]);
+        pass_seconds(80);
+        assert!(!store.storage.catalog().has_remote_files().unwrap());
+        assert_no_conditions(&machine, &store);
+    });
+}
+
+#[test]
 fn a_download_stays_below_the_disk_limit() {
     simulate(1, |seed| {
         let (mut machine, store, logs) = restored(&Machine::new(seed), 1, 20);
@@ -265,5 +304,38 @@ fn a_start_completes_a_segment_whose_eviction_a_power_cut_has_partly_undone() {
         assert!(store.values(logs[0]) == values(0..5));
         pass_seconds(3);
         assert!(!store.storage.catalog().has_remote_files().unwrap());
+    });
+}
+
+#[test]
+fn a_large_batch_is_not_downloaded_again_for_each_part() {
+    simulate(1, |seed| {
+        const LEN: usize = 2_000_000;
+        let mut first = Machine::new(seed);
+        first.options.bypass_bytes = Some(0);
+        first.settings.tiering = Some(Tiering::default());
+        let store = first.open();
+        let log = store.create(1);
+        store.append(log, &"x".repeat(LEN));
+        store.base();
+        store.close();
+        let machine = first.other();
+        let store = machine.take_over(Target::Newest);
+        let read = block_on(store.log(log).read(ReadRequest::new(Offset(0), 1))).unwrap();
+        let again =
+            |skip: usize| block_on(store.log(log).read_again(read.origin.clone(), skip as u64, 64 << 10));
+        let (whole, mut parts) = (conformance::bytes(&read), Vec::new());
+        while parts.len() < whole.len() {
+            parts.extend(again(parts.len()).unwrap());
+        }
+        assert!(parts.len() > LEN && parts == whole);
+        let status = store.storage.backup().unwrap();
+        let downloaded = status.calls[BucketCall::Get as usize].bytes;
+        assert!(downloaded < 8 * LEN as u64, "{downloaded}");
+        assert!(status.memory_bytes > 0);
+
+        machine.sim.replace_object(objects_of(&store, ".log").last().unwrap(), None);
+        pass_seconds(40);
+        assert!(again(whole.len() - 10).is_err());
     });
 }

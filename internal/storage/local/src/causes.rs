@@ -1,6 +1,6 @@
 //! The conditions of a data directory. The engine measures damage, and a disk that is almost full.
 
-use ottla_storage::conditions::{AFTER_LOSS, Cause, Command, Severity};
+use ottla_storage::conditions::{AFTER_LOSS, AFTER_REFUSAL, Cause, Command, Severity};
 
 pub(crate) static DISK_FULL: Cause = Cause {
     code: "disk-full",
@@ -98,6 +98,15 @@ pub(crate) static REMOTE_UNREADABLE: Cause = Cause {
           Otherwise let consumers skip these offsets.",
     command: None,
     ends_after: None,
+};
+pub(crate) static REMOTE_READS_FAIL: Cause = Cause {
+    code: "backup-reads-fail",
+    severity: Severity::Problem,
+    what: "The broker cannot read records that are only in the bucket.",
+    why: "Their consumers wait, and keep their position.",
+    fix: "Check that the bucket answers, that the broker may read it, and that no lifecycle rule archives its objects.",
+    command: None,
+    ends_after: AFTER_REFUSAL,
 };
 pub(crate) static DOWNLOAD_FAILS: Cause = Cause {
     code: "backup-download-fails",

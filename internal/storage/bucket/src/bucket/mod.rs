@@ -28,7 +28,7 @@ use thiserror::Error;
 use tokio::{
     runtime::{Builder, Handle},
     sync::{Notify, oneshot},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use self::requests::{Requests, no_answer};
@@ -41,6 +41,9 @@ const OBJECT_MIB_MAX: usize = 8;
 const PARALLEL_MAX: usize = 4;
 /// The keys in one deletion. Azure takes no more in a request.
 const DELETED_KEYS_MAX: usize = 256;
+/// How long the copy waits for the deletion of an abandoned upload.
+const DISCARD_LIMIT: Duration = Duration::from_secs(5);
+const PROBE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The reasons why a call to the bucket fails.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
@@ -214,9 +217,29 @@ impl Bucket {
         self.shared.requests.calls.lock().clone()
     }
 
+    /// The length of the running uploads of all handles.
+    pub(crate) fn upload_bytes(&self) -> usize {
+        *self.shared.requests.upload_bytes.lock()
+    }
+
     /// See [`Objects::renewal_failure`].
     pub fn renewal_failure(&self) -> Option<String> {
         self.shared.requests.objects.renewal_failure()
+    }
+
+    /// Tries to delete the objects of an abandoned upload, so that its repetitions do not fill the bucket. The history deletes the rest.
+    pub(crate) fn discard(&self, keys: &[String]) {
+        let _ = self.with_time_limit(DISCARD_LIMIT).delete(keys);
+    }
+
+    /// Asks for the start of an object until the store sends it, or says that it is missing.
+    pub(crate) fn start_probe(&self, key: String) -> Pending<()> {
+        self.start(|requests| async move {
+            while requests.send(BucketCall::Get, &|| requests.objects.revision(&key)).await.is_err() {
+                sleep(PROBE_PAUSE).await;
+            }
+            Ok(())
+        })
     }
 
     /// See [`BucketOptions::trusts_create`].
@@ -292,6 +315,10 @@ pub struct Pending<T> {
 }
 
 impl<T: 'static> Pending<T> {
+    pub(crate) fn has_ended(&self) -> bool {
+        self.task.is_finished()
+    }
+
     /// Blocks until the call has ended.
     pub fn wait(mut self) -> Result<T, BucketError> {
         block_thread_on(&mut self.task).map_err(|error| BucketError::Unavailable(error.to_string().into()))?

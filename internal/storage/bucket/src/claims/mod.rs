@@ -98,6 +98,12 @@ impl Claim {
         Self::create(environment, dir, bucket, newest_claim + 1, Note::default())
     }
 
+    /// The claim that the directory already has. This writes nothing. Only a new claim may add objects.
+    pub(crate) fn last(environment: &Environment, dir: &Path, bucket: &Bucket) -> Result<Self, ClaimError> {
+        let note = compare(Note::read(&*environment.disk, dir)?, dir, bucket)?;
+        Ok(Self::of(note, environment.disk.clone(), dir, bucket))
+    }
+
     /// Its number, from 1.
     pub fn number(&self) -> u64 {
         self.note.claim
@@ -155,13 +161,11 @@ impl Claim {
         }
         let note = note.with_pending_as(number);
         note.write(&*disk, dir)?;
-        Ok(Self {
-            disk,
-            dir: dir.into(),
-            bucket: bucket.clone(),
-            note,
-            quick_watches_left: QUICK_WATCHES.into(),
-        })
+        Ok(Self::of(note, disk, dir, bucket))
+    }
+
+    fn of(note: Note, disk: Arc<dyn Disk>, dir: &Path, bucket: &Bucket) -> Self {
+        Self { disk, dir: dir.into(), bucket: bucket.clone(), note, quick_watches_left: QUICK_WATCHES.into() }
     }
 }
 

@@ -1,9 +1,10 @@
 //! The thread that decides when a base is due, uploads its files, and hands it to the cutter. Between bases, it deletes the expired
 //! history.
 
-use std::{mem, time::Duration};
+use std::{mem, path::PathBuf, time::Duration};
 
 use ottla_storage::conditions::Case;
+use ottla_storage_local::Environment;
 
 use super::{
     causes::LACKS_RECORDS,
@@ -11,7 +12,14 @@ use super::{
     shared::{CopierState, CopyError, Handover, Shared, WholeState},
     survey::Survey,
 };
-use crate::cuts::{Base, keys::STATE, writer::StreamWriter};
+use crate::{
+    claims::Claim,
+    cuts::{
+        Base,
+        keys::STATE,
+        writer::{PartNumbers, StreamWriter},
+    },
+};
 
 /// How often the thread looks whether eviction waits for a base.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -29,7 +37,7 @@ struct BaseMaker<'a> {
     claim: u64,
     history: History<'a>,
     state: Option<UploadedState>,
-    next_state_part: u64,
+    state_parts: PartNumbers,
     /// The number of the last request that the present base answers.
     request: u64,
     /// When the last base has ended, or proved unnecessary.
@@ -45,15 +53,20 @@ struct UploadedState {
     repeated_bytes: Option<u64>,
 }
 
-pub(super) fn run(shared: &Shared) {
-    drop(shared.wait(Duration::MAX, &|state| state.is_reachable));
+pub(super) fn run(shared: &Shared, (environment, dir): &(Environment, PathBuf)) {
+    while shared.wait(RETRY_PAUSES.1, &|state| state.is_reachable).is_some_and(|state| !state.is_reachable) {
+        // A full bucket has no room for a new claim. The cutter reports why it gets none.
+        if let Ok(claim) = Claim::last(environment, dir, &shared.bucket) {
+            History::expire_before_first_base(shared, &claim);
+        }
+    }
     let Some(claim) = shared.claim.get() else { return };
     let mut maker = BaseMaker {
         shared,
         claim: claim.number(),
         history: History::new(shared, claim),
         state: None,
-        next_state_part: 0,
+        state_parts: PartNumbers::default(),
         request: 0,
         checked_at: Duration::ZERO,
         retry_pause: Duration::ZERO,
@@ -137,7 +150,7 @@ impl BaseMaker<'_> {
                 return Ok(state.whole.clone());
             }
         }
-        let mut stream = StreamWriter::new(&self.shared.bucket, STATE, self.claim, &mut self.next_state_part);
+        let mut stream = StreamWriter::new(&self.shared.bucket, STATE, self.claim, &mut self.state_parts);
         let version = capture.whole_state(&mut |pages| Ok(stream.write(&pages.into())?));
         if let (Err(CopyError::Capture(_)), Some(state)) = (&version, &mut self.state) {
             // A page may be damaged on the disk, and the earlier upload has it intact.

@@ -18,7 +18,11 @@ use super::{
 };
 use crate::{
     claims::Claim,
-    cuts::{Base, Cut, CutId, FileKind, keys::PARTS, writer::StreamWriter},
+    cuts::{
+        Base, Cut, CutId, FileKind,
+        keys::PARTS,
+        writer::{PartNumbers, StreamWriter},
+    },
     pieces::PreparedBase,
 };
 
@@ -29,7 +33,7 @@ const RECENT_RECORDS: &str = "recent records";
 
 struct Cutter<'a> {
     shared: &'a Shared,
-    next_part: u64,
+    parts: PartNumbers,
     unconfirmed: Option<Head>,
 }
 
@@ -45,7 +49,7 @@ struct Head {
 }
 
 pub(super) fn run(shared: &Shared, (environment, dir): &(Environment, PathBuf)) {
-    let mut cutter = Cutter { shared, next_part: 0, unconfirmed: None };
+    let mut cutter = Cutter { shared, parts: PartNumbers::default(), unconfirmed: None };
     let has_work =
         |it: &mut CopierState| it.cuts.is_pending() || matches!(it.handover, Handover::Offered(..));
     let mut pause = Duration::ZERO;
@@ -143,7 +147,7 @@ impl Cutter<'_> {
         base: Option<(&PreparedBase, &WholeState)>,
     ) -> Result<Head, CopyError> {
         let (shared, mut hole) = (self.shared, None);
-        let mut stream = StreamWriter::new(&shared.bucket, PARTS, claim.number(), &mut self.next_part);
+        let mut stream = StreamWriter::new(&shared.bucket, PARTS, claim.number(), &mut self.parts);
         let ends;
         let since = if let Some((prepared, state)) = base {
             stream.write_file(FileKind::Checkpoint, &prepared.checkpoint)?;

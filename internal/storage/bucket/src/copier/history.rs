@@ -1,4 +1,4 @@
-//! Deletes from the bucket what no kept moment needs. No other code deletes a part of the copy.
+//! Deletes from the bucket what no kept moment needs. No other code deletes an object that a moment has used.
 //!
 //! A base and its cuts expire together, when the next base is older than the history. So the newest ones never expire. All deletions
 //! follow from the oldest kept base, which belongs to this claim or an earlier one. So a later claim's objects are safe, and a
@@ -9,9 +9,7 @@ use std::time::Duration;
 use ottla_storage::Clock;
 use ottla_storage_local::catalog::ObjectId;
 
-use super::{
-    shared::{CopyError, Shared},
-};
+use super::shared::{CopyError, Shared};
 use crate::{
     bucket::BucketError,
     claims::Claim,
@@ -26,6 +24,7 @@ const KEYS_MAX: usize = 1000;
 /// A deletion needs a few listings. So the next one waits for a hundredth of the history, but at most this long.
 const PAUSE_MAX: Duration = Duration::from_mins(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+const WORK: &str = "deleting old moments";
 
 pub(super) struct History<'a> {
     shared: &'a Shared,
@@ -41,6 +40,13 @@ impl<'a> History<'a> {
         Self { shared, claim, kept: Vec::new(), knows_earlier_claims: false, paused_until: Duration::ZERO }
     }
 
+    /// Deletes what the run that took `claim` would have deleted by now.
+    pub(super) fn expire_before_first_base(shared: &'a Shared, claim: &'a Claim) {
+        let mut history = Self::new(shared, claim);
+        let outcome = history.list_bases(claim.number()).and_then(|()| history.expire());
+        shared.report(WORK, outcome.err().as_ref());
+    }
+
     /// The base must be confirmed.
     pub(super) fn add(&mut self, base: Base) {
         self.kept.push((base, self.shared.now()));
@@ -51,16 +57,17 @@ impl<'a> History<'a> {
         if self.shared.now() < self.paused_until {
             return;
         }
-        let outcome = if self.knows_earlier_claims { self.expire() } else { self.list_bases() };
+        let outcome =
+            if self.knows_earlier_claims { self.expire() } else { self.list_bases(self.claim.number() - 1) };
         if outcome.is_err() {
             self.paused_until = self.shared.now() + RETRY_PAUSE;
         }
-        self.shared.report("deleting old moments", outcome.err().as_ref());
+        self.shared.report(WORK, outcome.err().as_ref());
     }
 
-    fn list_bases(&mut self) -> Result<(), CopyError> {
+    fn list_bases(&mut self, last_claim: u64) -> Result<(), CopyError> {
         let (bases, now) = (cuts::bases(&self.shared.bucket)?, self.shared.now());
-        let earlier = bases.into_iter().filter(|base| base.cut.id.claim < self.claim.number());
+        let earlier = bases.into_iter().filter(|base| base.cut.id.claim <= last_claim);
         self.kept.splice(..0, earlier.map(|base| (base, now)));
         self.knows_earlier_claims = true;
         Ok(())

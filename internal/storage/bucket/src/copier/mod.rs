@@ -83,8 +83,9 @@ impl Copier {
         let remote = storage.logs().remote_files();
         storage.attach(Arc::new(Attachment { copier: copier.clone(), bucket, remote }));
         let directory = (environment, dir.to_owned());
+        let for_bases = directory.clone();
         copier.spawn("bucket-cuts", Box::new(move |shared| cutter::run(shared, &directory)))?;
-        copier.spawn("bucket-bases", Box::new(bases::run))?;
+        copier.spawn("bucket-bases", Box::new(move |shared| bases::run(shared, &for_bases)))?;
         Ok(copier)
     }
 
@@ -160,6 +161,8 @@ impl AttachedBackup for Attachment {
             copied_at: last.map(|(_, time)| time),
             uncopied_bytes: shared.capture.uncopied_bytes(),
             download_bytes: self.remote.as_ref().map_or(0, |remote| remote.download_bytes()),
+            memory_bytes: self.bucket.upload_bytes()
+                + self.remote.as_ref().map_or(0, |remote| remote.cached_bytes()),
             calls: self.bucket.calls(),
         }
     }

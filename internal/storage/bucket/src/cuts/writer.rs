@@ -13,30 +13,38 @@ use crate::bucket::{Bucket, BucketError, Uploads};
 /// A reader holds one frame in memory.
 const FILE_FRAME_BYTES: usize = 256 << 10;
 
-/// Dropping it abandons the stream. The history later deletes its parts.
+/// The numbers of a folder's parts. None is used twice, because a failed upload can still arrive.
+#[derive(Default)]
+pub(crate) struct PartNumbers {
+    next: u64,
+    /// The parts of the last stream, unless it was finished.
+    unfinished: Range<u64>,
+}
+
+/// Dropping it abandons the stream, and deletes its parts.
 pub(crate) struct StreamWriter<'a> {
+    bucket: &'a Bucket,
     uploads: Uploads,
     folder: &'static str,
     claim: u64,
-    first_part: u64,
-    /// It outlives the stream, because a failed upload can still arrive, and must not replace a later part.
-    next_part: &'a mut u64,
+    parts: &'a mut PartNumbers,
     object: Vec<u8>,
     object_bytes: usize,
 }
 
 impl<'a> StreamWriter<'a> {
-    pub(crate) fn new(bucket: &Bucket, folder: &'static str, claim: u64, next_part: &'a mut u64) -> Self {
+    pub(crate) fn new(
+        bucket: &'a Bucket,
+        folder: &'static str,
+        claim: u64,
+        parts: &'a mut PartNumbers,
+    ) -> Self {
         let (uploads, object_bytes) = (bucket.uploads(), bucket.object_bytes().max(START.len()));
-        Self {
-            uploads,
-            folder,
-            claim,
-            first_part: *next_part,
-            next_part,
-            object: START.to_vec(),
-            object_bytes,
-        }
+        let stream = Self { bucket, uploads, folder, claim, parts, object: START.to_vec(), object_bytes };
+        // Parts of an abandoned stream may have arrived after their deletion, or an outage may have prevented it.
+        stream.discard_parts();
+        stream.parts.unfinished = stream.parts.next..stream.parts.next;
+        stream
     }
 
     pub(crate) fn write(&mut self, item: &Item<'_>) -> Result<(), BucketError> {
@@ -52,14 +60,14 @@ impl<'a> StreamWriter<'a> {
 
     /// The length of the stream so far.
     pub(crate) fn bytes(&self) -> u64 {
-        (*self.next_part - self.first_part) * self.object_bytes as u64 + self.object.len() as u64
+        (self.parts.next - self.parts.unfinished.start) * self.object_bytes as u64 + self.object.len() as u64
     }
 
     /// Waits until the parts are stored. Returns their numbers, and the rest of the stream, which belongs into the head.
     pub(crate) fn finish_with_head(mut self) -> Result<(Range<u64>, Bytes), BucketError> {
         self.extend(END)?;
         self.uploads.finish()?;
-        Ok((self.first_part..*self.next_part, self.object.into()))
+        Ok((mem::take(&mut self.parts.unfinished), mem::take(&mut self.object).into()))
     }
 
     /// Stores the whole stream as parts, and returns their numbers.
@@ -67,7 +75,7 @@ impl<'a> StreamWriter<'a> {
         self.extend(END)?;
         self.upload_part()?;
         self.uploads.finish()?;
-        Ok(self.first_part..*self.next_part)
+        Ok(mem::take(&mut self.parts.unfinished))
     }
 
     fn extend(&mut self, mut bytes: &[u8]) -> Result<(), BucketError> {
@@ -87,9 +95,23 @@ impl<'a> StreamWriter<'a> {
         Ok(())
     }
 
+    fn discard_parts(&self) {
+        let keys = self.parts.unfinished.clone().map(|number| key(self.folder, self.claim, number, &[]));
+        self.bucket.discard(&Vec::from_iter(keys));
+    }
+
     fn upload_part(&mut self) -> Result<(), BucketError> {
-        let key = key(self.folder, self.claim, *self.next_part, &[]);
-        *self.next_part += 1;
+        let key = key(self.folder, self.claim, self.parts.next, &[]);
+        self.parts.next += 1;
+        self.parts.unfinished.end = self.parts.next;
         self.uploads.write(&key, mem::take(&mut self.object).into())
+    }
+}
+
+impl Drop for StreamWriter<'_> {
+    fn drop(&mut self) {
+        // This cancels the running uploads.
+        self.uploads = self.bucket.uploads();
+        self.discard_parts();
     }
 }

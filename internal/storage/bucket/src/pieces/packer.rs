@@ -31,6 +31,8 @@ pub(super) struct BegunObjects {
     count: u64,
     /// Those that the catalog lacks.
     unrecorded: Vec<ObjectId>,
+    /// The keys of those that the catalog certainly lacks. A failed change of the catalog may have taken effect.
+    unused: Vec<String>,
 }
 
 /// Writes the objects and the rows of one base.
@@ -47,7 +49,7 @@ pub(super) struct Packer<'a> {
 }
 
 impl<'a> Packer<'a> {
-    /// Releases the objects of a failed attempt, which may have arrived.
+    /// Deletes the objects of a failed attempt. It also releases them, because they may still arrive.
     pub(super) fn new(
         bucket: &'a Bucket,
         catalog: &'a Catalog,
@@ -55,6 +57,7 @@ impl<'a> Packer<'a> {
         base: u64,
         begun: &'a mut BegunObjects,
     ) -> Result<Self, PiecesError> {
+        bucket.discard(&mem::take(&mut begun.unused));
         let changes = begun.unrecorded.iter().copied().map(CatalogChange::Abandoned).collect();
         let mut packer =
             Self { bucket, catalog, claim, base, begun, uploads: bucket.uploads(), shared: None, changes };
@@ -102,6 +105,7 @@ impl<'a> Packer<'a> {
             self.store(object, bytes)?;
         }
         self.uploads.finish()?;
+        self.begun.unused.clear();
         if !self.changes.is_empty() {
             self.catalog.change(self.base, mem::take(&mut self.changes))?;
         }
@@ -128,11 +132,21 @@ impl<'a> Packer<'a> {
         self.begun.count += 1;
         let object = ObjectId { claim: self.claim, number: self.begun.count };
         self.begun.unrecorded.push(object);
+        self.begun.unused.push(object.key());
         object
     }
 
     fn store(&mut self, object: ObjectId, bytes: Vec<u8>) -> Result<(), BucketError> {
         self.changes.push(CatalogChange::Stored(object, bytes.len() as u64));
         self.uploads.write(&object.key(), bytes.into())
+    }
+}
+
+impl Drop for Packer<'_> {
+    /// After a failure, cuts may need the space of the unused objects.
+    fn drop(&mut self) {
+        // This cancels the running uploads.
+        self.uploads = self.bucket.uploads();
+        self.bucket.discard(&self.begun.unused);
     }
 }

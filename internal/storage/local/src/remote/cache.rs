@@ -2,6 +2,8 @@
 //!
 //! An extent is the range of one request. Requests run in the background, so read-ahead needs no thread. It takes only the memory
 //! that no other read-ahead needs. So with many consumers, some read without it, and none evicts the unread bytes of another.
+//!
+//! On a slow link, large parallel requests would all run out of time. So a failure narrows the window, and quick answers widen it.
 
 use std::{
     collections::VecDeque,
@@ -16,12 +18,15 @@ use parking_lot::Mutex;
 
 use crate::{
     remote_access::RemoteError,
-    state::catalog::{Catalog, FileId, ObjectId},
+    state::catalog::{Catalog, FileId, ObjectId, Piece},
 };
 
 /// The unit in which the bucket checks an object. A shorter read costs as much.
 const BLOCK: u64 = 64 << 10;
 const EXTENT_MAX: u64 = 1 << 20;
+const WINDOW_MIN: u64 = 4 * BLOCK;
+/// An answer within this time shows that the link can carry twice as much within the time limit.
+const QUICK_ANSWER: Duration = Duration::from_secs(2);
 /// Limits the requests that run in the background.
 const AHEAD_EXTENTS_MAX: usize = 32;
 /// An unused extent stays for this long.
@@ -32,10 +37,16 @@ const DAMAGE_KEPT_FOR: Duration = Duration::from_secs(1);
 /// Waits for the answer of a request. Dropping it cancels the request.
 pub type PendingRead = Box<dyn FnOnce() -> Result<Bytes, RemoteError> + Send>;
 
+/// Tells without waiting whether a read is worth another attempt. Dropping it ends its requests.
+pub type Probe = Box<dyn Fn() -> bool + Send>;
+
 /// The data objects of a bucket.
 pub trait ObjectSource: Send + Sync + 'static {
     /// Begins to read exactly this range, within a time limit. Does not wait.
     fn start_read(&self, object: ObjectId, range: Range<u64>) -> PendingRead;
+
+    /// Begins to send small requests for this object, or else for the bucket itself, until one gets an answer. Does not wait.
+    fn probe(&self, object: Option<ObjectId>) -> Probe;
 }
 
 pub(super) struct ExtentCache {
@@ -43,6 +54,8 @@ pub(super) struct ExtentCache {
     catalog: Catalog,
     clock: Arc<dyn Clock>,
     max_bytes: u64,
+    /// The part of `max_bytes` that limits read-ahead and the size of requests.
+    window: Mutex<u64>,
     /// The least recently used one comes first.
     extents: Mutex<VecDeque<Extent>>,
 }
@@ -55,6 +68,8 @@ struct Extent {
     /// Whether it was read ahead, and no reader has reached its end.
     is_ahead: bool,
     is_damaged: bool,
+    /// `None` once a reader has had the answer.
+    requested_at: Option<Duration>,
     expires_at: Duration,
 }
 
@@ -71,13 +86,8 @@ impl ExtentCache {
         clock: Arc<dyn Clock>,
         max_bytes: usize,
     ) -> Self {
-        Self {
-            source,
-            catalog,
-            clock,
-            max_bytes: (max_bytes as u64).max(4 * BLOCK),
-            extents: Mutex::default(),
-        }
+        let max_bytes = (max_bytes as u64).max(WINDOW_MIN);
+        Self { source, catalog, clock, max_bytes, window: Mutex::new(max_bytes), extents: Mutex::default() }
     }
 
     /// Reads the first bytes of a range. Also returns where these bytes end, or the damage.
@@ -94,6 +104,7 @@ impl ExtentCache {
             }
             let within = (at - extent.range.start) as usize..(until - extent.range.start) as usize;
             let answer = LazyLock::force(&extent.answer).clone().map(|bytes| bytes.slice(within));
+            self.adapt_window(&extent, &answer);
             let is_damaged = matches!(answer, Err(RemoteError::Damaged(_)));
             if extent.is_damaged {
                 return (answer, until);
@@ -107,7 +118,7 @@ impl ExtentCache {
             if answer.is_ok() || is_damaged {
                 let expires_at = self.clock.monotonic() + if is_damaged { DAMAGE_KEPT_FOR } else { KEPT_FOR };
                 let is_ahead = extent.is_ahead && until < extent.range.end;
-                self.keep(Extent { is_ahead, is_damaged, expires_at, ..extent });
+                self.keep(Extent { is_ahead, is_damaged, requested_at: None, expires_at, ..extent });
             }
             return (answer, until);
         }
@@ -128,19 +139,42 @@ impl ExtentCache {
         self.extents.lock().retain(|it| it.expires_at > now);
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.extents.lock().iter().map(Extent::cost).sum::<u64>() as usize
+    }
+
     pub(super) fn clear(&self) {
         self.extents.lock().clear();
     }
 
     pub(super) fn extent_max(&self) -> u64 {
-        (self.max_bytes / 4 / BLOCK * BLOCK).min(EXTENT_MAX)
+        (*self.window.lock() / 4 / BLOCK * BLOCK).min(EXTENT_MAX)
+    }
+
+    pub(super) fn piece_at(&self, file: FileId, at: u64) -> Result<Piece, RemoteError> {
+        let pieces =
+            self.catalog.pieces(file, at, 1).map_err(|error| RemoteError::Unavailable(error.to_string()))?;
+        let piece = pieces.into_iter().find(|it| (it.position..it.position + it.len).contains(&at));
+        piece.ok_or_else(|| RemoteError::Unavailable("the catalog no longer has this file".into()))
+    }
+
+    fn adapt_window(&self, extent: &Extent, answer: &Result<Bytes, RemoteError>) {
+        let Some(requested_at) = extent.requested_at else { return };
+        let (is_quick, mut window) =
+            (self.clock.monotonic() < requested_at + QUICK_ANSWER, self.window.lock());
+        match answer {
+            Ok(_) if is_quick => *window = self.max_bytes.min(*window + extent.cost()),
+            Err(RemoteError::Unavailable(_)) if !is_quick => *window = WINDOW_MIN,
+            _ => {}
+        }
     }
 
     fn has_room(&self) -> bool {
+        let window = *self.window.lock();
         let extents = self.extents.lock();
         let ahead = || extents.iter().filter(|it| it.is_ahead);
         ahead().count() < AHEAD_EXTENTS_MAX
-            && ahead().map(Extent::cost).sum::<u64>() + 2 * self.extent_max() <= self.max_bytes
+            && ahead().map(Extent::cost).sum::<u64>() + 2 * self.extent_max() <= window
     }
 
     fn find(&self, file: FileId, at: u64) -> Option<Extent> {
@@ -150,13 +184,7 @@ impl ExtentCache {
 
     /// Requests the start of a range, in whole blocks of its piece.
     fn request(&self, file: FileId, range: Range<u64>, is_ahead: bool) -> Result<Extent, RemoteError> {
-        let pieces = self
-            .catalog
-            .pieces(file, range.start, 1)
-            .map_err(|error| RemoteError::Unavailable(error.to_string()))?;
-        let piece = pieces.first().filter(|it| (it.position..it.position + it.len).contains(&range.start));
-        let piece =
-            piece.ok_or_else(|| RemoteError::Unavailable("the catalog no longer has this file".into()))?;
+        let piece = self.piece_at(file, range.start)?;
         let in_object = |position: u64| position - piece.position + piece.at;
         let in_file = |at: u64| at - piece.at + piece.position;
         let block = in_object(range.start) / BLOCK * BLOCK;
@@ -171,6 +199,7 @@ impl ExtentCache {
             answer: Arc::new(LazyLock::new(self.source.start_read(piece.object, start..end))),
             is_ahead,
             is_damaged: false,
+            requested_at: Some(self.clock.monotonic()),
             expires_at: self.clock.monotonic() + KEPT_FOR,
         };
         self.keep(extent.clone());

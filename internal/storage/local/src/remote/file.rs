@@ -11,46 +11,41 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use ottla_storage::{
     Clock, DiskFile, SyncError,
-    conditions::{Case, Conditions},
+    conditions::{Case, Cause, Conditions},
 };
 use parking_lot::Mutex;
 
-use super::cache::ExtentCache;
+use super::{cache::ExtentCache, outages::Outages};
 use crate::{
-    causes::REMOTE_UNREADABLE,
+    causes::{REMOTE_READS_FAIL, REMOTE_UNREADABLE},
     remote_access::{self, RemoteError},
     state::catalog::{CatalogFile, FileName},
 };
-
-/// After a read has failed this slowly, reads fail at once for as long as it took. A consumer then still gets its local partitions.
-const SLOW_FAILURE: Duration = Duration::from_secs(2);
 
 /// The state that all remote files of a broker share.
 pub(super) struct RemoteReads {
     pub(super) cache: ExtentCache,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) conditions: Conditions,
-    /// The last slow failure, and until when reads repeat it.
-    pub(super) outage: Mutex<Option<(RemoteError, Duration)>>,
+    pub(super) outages: Outages,
 }
 
 pub(super) struct RemoteFile {
     pub(super) row: CatalogFile,
     /// `None` in a tool.
     reads: Option<Arc<RemoteReads>>,
-    /// Where a read has failed, if that is reported.
-    failed_at: Mutex<Option<u64>>,
+    /// The conditions that this file has raised, each with the position of its last failure.
+    failures: Mutex<Vec<(&'static Cause, u64)>>,
     is_removed: AtomicBool,
 }
 
 impl RemoteFile {
     pub(super) fn new(row: CatalogFile, reads: Option<Arc<RemoteReads>>) -> Self {
-        Self { row, reads, failed_at: Mutex::default(), is_removed: AtomicBool::new(false) }
+        Self { row, reads, failures: Mutex::default(), is_removed: AtomicBool::new(false) }
     }
 
     pub(super) fn set_removed(&self) {
@@ -60,28 +55,48 @@ impl RemoteFile {
     fn read_from_bucket(&self, reads: &RemoteReads, buf: &mut [u8], start: u64) -> Result<(), RemoteError> {
         let (mut at, end) = (start, start + buf.len() as u64);
         while at < end {
+            reads
+                .outages
+                .check(self.row.id, at)
+                .inspect_err(|error| self.raise(reads, &REMOTE_READS_FAIL, at, error))?;
+            let began = reads.clock.monotonic();
             let (answer, until) = reads.cache.read(self.row.id, at..end);
             let part = &mut buf[(at - start) as usize..(until - start) as usize];
             match answer {
                 Ok(bytes) => {
                     part.copy_from_slice(&bytes);
-                    if self.failed_at.lock().take_if(|failed| (at..until).contains(failed)).is_some() {
-                        reads.conditions.clear(&REMOTE_UNREADABLE, &self.row.name.to_string());
+                    remote_access::add_verified(bytes.len());
+                    for (cause, _) in
+                        self.failures.lock().extract_if(.., |(_, failed)| (at..until).contains(failed))
+                    {
+                        reads.conditions.clear(cause, &self.row.name.to_string());
                     }
                 }
                 Err(error @ RemoteError::Damaged(_)) => {
-                    *self.failed_at.lock() = Some(at);
-                    reads.conditions.raise(&REMOTE_UNREADABLE, Case::new(&self.row.name.to_string(), &error));
+                    self.raise(reads, &REMOTE_UNREADABLE, at, &error);
                     if !matches!(self.row.name, FileName::Segment(..)) {
                         return Err(error);
                     }
                     part.fill(0);
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    if let Ok(piece) = reads.cache.piece_at(self.row.id, at) {
+                        reads.outages.add(self.row.id, &piece, &error, began);
+                        self.raise(reads, &REMOTE_READS_FAIL, at, &error);
+                    }
+                    return Err(error);
+                }
             }
             at = until;
         }
         Ok(())
+    }
+
+    fn raise(&self, reads: &RemoteReads, cause: &'static Cause, at: u64, error: &RemoteError) {
+        let mut failures = self.failures.lock();
+        failures.retain(|(raised, _)| raised.code != cause.code);
+        failures.push((cause, at));
+        reads.conditions.raise(cause, Case::new(&self.row.name.to_string(), error));
     }
 }
 
@@ -92,19 +107,9 @@ impl DiskFile for RemoteFile {
         }
         remote_access::require()?;
         let reads = self.reads.as_ref().ok_or(RemoteError::NotLocal)?;
-        let began = reads.clock.monotonic();
-        if let Some((error, _)) = reads.outage.lock().as_ref().filter(|(_, until)| began < *until) {
-            return Err(error.clone().into());
-        }
         let len = self.row.len.saturating_sub(at).min(buf.len() as u64) as usize;
-        let read = self.read_from_bucket(reads, &mut buf[..len], at);
-        let now = reads.clock.monotonic();
-        if let Err(error @ RemoteError::Unavailable(_)) = &read
-            && now >= began + SLOW_FAILURE
-        {
-            *reads.outage.lock() = Some((error.clone(), now + (now - began)));
-        }
-        Ok(read.map(|()| len)?)
+        self.read_from_bucket(reads, &mut buf[..len], at)?;
+        Ok(len)
     }
 
     fn read_at_nowait(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
@@ -113,7 +118,10 @@ impl DiskFile for RemoteFile {
 
     fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
         remote_access::require()?;
-        let cache = &self.reads.as_ref().ok_or(RemoteError::NotLocal)?.cache;
+        let RemoteReads { cache, outages, .. } = self.reads.as_deref().ok_or(RemoteError::NotLocal)?;
+        if outages.check(self.row.id, at).is_err() {
+            return Ok(());
+        }
         // One consumer must leave memory for others.
         cache.read_ahead(self.row.id, at..self.row.len.min(at + len.min(4 * cache.extent_max())));
         Ok(())
@@ -150,11 +158,12 @@ impl DiskFile for RemoteFile {
     }
 }
 
-/// The condition ends when the file is deleted or downloaded, and its last reader has finished.
+/// The conditions end when the file is deleted or downloaded, and its last reader has finished.
 impl Drop for RemoteFile {
     fn drop(&mut self) {
-        if let (Some(reads), Some(_)) = (&self.reads, self.failed_at.get_mut()) {
-            reads.conditions.clear(&REMOTE_UNREADABLE, &self.row.name.to_string());
+        let Some(reads) = &self.reads else { return };
+        for (cause, _) in self.failures.get_mut() {
+            reads.conditions.clear(cause, &self.row.name.to_string());
         }
     }
 }

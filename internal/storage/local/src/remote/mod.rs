@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `disk` | shows them beside the local files |
 //! | `file`, `cache` | read them |
+//! | `outages` | lets reads fail at once while the bucket fails |
 //! | `evict`, `download` | make files remote, and local again |
 //! | `heal` | replaces damaged local bytes by those of the bucket |
 //!
@@ -15,6 +16,7 @@ mod download;
 mod evict;
 mod file;
 mod heal;
+mod outages;
 
 use std::{
     collections::HashSet,
@@ -32,16 +34,16 @@ use std::{
 
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{Capabilities, Clock, Disk, DiskFile, conditions::Conditions};
-use parking_lot::Mutex;
 
 pub(crate) use self::download::Downloader;
 use self::{
     cache::ExtentCache,
     disk::RemoteDisk,
     file::{RemoteFile, RemoteReads},
+    outages::Outages,
 };
 pub use self::{
-    cache::{ObjectSource, PendingRead},
+    cache::{ObjectSource, PendingRead, Probe},
     disk::disk_without_bucket,
 };
 pub use crate::remote_access::RemoteError;
@@ -82,6 +84,10 @@ impl RemoteFiles {
         self.download_bytes.load(Ordering::Relaxed)
     }
 
+    pub fn cached_bytes(&self) -> usize {
+        self.reads.cache.bytes() + self.copies.bytes()
+    }
+
     pub fn contains(&self, name: FileName) -> bool {
         self.disk.get(name).is_some()
     }
@@ -97,7 +103,8 @@ impl RemoteFiles {
     ) -> io::Result<Arc<Self>> {
         let cache = |bytes| ExtentCache::new(source.clone(), catalog.clone(), clock.clone(), bytes);
         let (cache, copies) = (cache(memory_bytes / 2), cache(memory_bytes / 4));
-        let reads = Arc::new(RemoteReads { cache, clock, conditions, outage: Mutex::default() });
+        let outages = Outages::new(source, clock.clone());
+        let reads = Arc::new(RemoteReads { cache, clock, conditions, outages });
         let (disk, mut outdated, mut bytes) = (Arc::new(RemoteDisk::new(local, root)), Vec::new(), 0);
         for row in catalog.files().filter(|row| row.as_ref().map_or(true, |row| row.is_remote)) {
             let row = row?;
