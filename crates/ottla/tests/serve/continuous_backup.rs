@@ -191,6 +191,10 @@ fn doctor_and_the_metrics_show_the_age_of_the_copy() {
     let doctor = |broker: &Ottla| site.run(broker, "ottla doctor -o json || true");
     assert!(eventually(|| doctor(&web.broker).contains("the copy in the bucket is up to date")));
     check_has(&doctor(&web.broker), &["backup-on-same-disk"]);
+    check_has(
+        &site.run(&web.broker, &format!("ottla debug memory --url {}", web.url)),
+        &["64.0 MiB  running uploads"],
+    );
 
     site.run(&web.broker, "mv bucket away; echo scone | ottla produce orders");
     assert!(eventually(|| status(&web)["lag_ms"].as_u64() > Some(1000)));

@@ -18,6 +18,8 @@ pub struct BackupStatus {
     pub uncopied_bytes: u64,
     /// The length of the files that the broker has yet to download, for example after a restore.
     pub download_bytes: u64,
+    /// The memory of the running uploads, and of the caches of remote files.
+    pub memory_bytes: usize,
     /// The requests, in the order of [`BucketCall::ALL`].
     pub calls: [BucketCalls; BucketCall::ALL.len()],
 }

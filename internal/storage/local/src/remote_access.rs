@@ -2,8 +2,9 @@
 //!
 //! On all other threads, a read of a remote file fails at once. So an outage cannot hold up local reads, flushing or retention.
 
-use std::{cell::Cell, io};
+use std::{cell::Cell, io, ops::Range};
 
+use ottla_storage::DiskFile;
 use thiserror::Error;
 
 /// Why a remote file cannot be read. As an [`io::Error`] it has the kind `Other`, so it never passes for a loss on the disk.
@@ -46,6 +47,7 @@ impl From<RemoteError> for io::Error {
 thread_local! {
     static IS_ALLOWED: Cell<bool> = const { Cell::new(false) };
     static WAS_REFUSED: Cell<bool> = const { Cell::new(false) };
+    static VERIFIED_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Runs `work` with or without the permission to wait for the bucket.
@@ -73,4 +75,17 @@ pub(crate) fn require() -> io::Result<()> {
 pub(crate) fn unless_refused<T>(work: impl FnOnce() -> T) -> Option<T> {
     WAS_REFUSED.set(false);
     Some(work()).filter(|_| is_allowed() || !WAS_REFUSED.get())
+}
+
+/// Notes that a remote file has returned bytes that match the checksums of their object.
+pub(crate) fn add_verified(bytes: usize) {
+    VERIFIED_BYTES.set(VERIFIED_BYTES.get().saturating_add(bytes));
+}
+
+/// Reads a range. Returns `None` if the file is local, or if zeros have replaced a damaged block.
+pub(crate) fn read_verified(file: &dyn DiskFile, range: Range<u64>) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    VERIFIED_BYTES.set(0);
+    file.read_at(&mut bytes, range.start)?;
+    Ok((VERIFIED_BYTES.get() == bytes.len()).then_some(bytes))
 }

@@ -79,6 +79,9 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
         outside("history", facts.history_bytes, "the plots of the broker, its topics and its groups"),
     ];
     uses.extend((plan.mqtt > 0).then_some(mqtt));
+    uses.extend(facts.broker.env().backup().map(|status| {
+        inside("bucket", status.memory_bytes, Some(plan.bucket), "running uploads, and cached downloads")
+    }));
     uses
 }
 

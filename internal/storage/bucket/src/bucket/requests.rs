@@ -29,16 +29,24 @@ const KEYS_TIME: Duration = Duration::from_secs(5);
 pub(super) struct Requests {
     pub(super) objects: Arc<dyn Objects>,
     pub(super) calls: Mutex<[BucketCalls; BucketCall::ALL.len()]>,
+    /// The length of the running uploads.
+    pub(super) upload_bytes: Mutex<usize>,
     seconds_per_byte: Mutex<[f64; BucketCall::ALL.len()]>,
 }
 
 impl Requests {
     pub(super) fn new(objects: Arc<dyn Objects>) -> Self {
-        Self { objects, calls: Mutex::default(), seconds_per_byte: Mutex::default() }
+        Self {
+            objects,
+            calls: Mutex::default(),
+            upload_bytes: Mutex::default(),
+            seconds_per_byte: Mutex::default(),
+        }
     }
 
     pub(super) async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), BucketError> {
         let len = pieces.iter().map(Bytes::len).sum();
+        let _upload = Upload::count(&self.upload_bytes, len);
         self.transfer(BucketCall::Put, len as u64, &|| self.objects.put(key, pieces.clone()), &|()| len).await
     }
 
@@ -110,6 +118,25 @@ impl Requests {
         let calls = &mut self.calls.lock()[kind as usize];
         calls.bytes += bytes as u64;
         calls.times.record(time);
+    }
+}
+
+/// Adds to a total until the upload ends or is cancelled.
+struct Upload<'a> {
+    total: &'a Mutex<usize>,
+    len: usize,
+}
+
+impl<'a> Upload<'a> {
+    fn count(total: &'a Mutex<usize>, len: usize) -> Self {
+        *total.lock() += len;
+        Self { total, len }
+    }
+}
+
+impl Drop for Upload<'_> {
+    fn drop(&mut self) {
+        *self.total.lock() -= self.len;
     }
 }
 

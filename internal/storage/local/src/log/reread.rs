@@ -4,7 +4,7 @@
 use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_records::Offset;
+use ottla_records::{Offset, batch::HEADER_SIZE};
 use ottla_storage::{Log as _, ReadError, ReadOrigin};
 
 use super::{
@@ -16,7 +16,10 @@ use super::{
     tail,
     view::Location,
 };
-use crate::segment::{Segment, files::Part, headers::Headers, may_follow};
+use crate::{
+    remote_access::read_verified,
+    segment::{Segment, files::Part, headers::Headers, may_follow},
+};
 
 /// Where the requested bytes begin.
 enum StartPoint {
@@ -149,6 +152,13 @@ impl Readers {
             }
             (at, *offset) = (at + header.length as u64, header.next_offset());
         };
+        // The read of the header has checked the batch. Another check would download all of it for each part.
+        if segment.is_remote()
+            && start >= at + HEADER_SIZE as u64
+            && let Some(bytes) = read_verified(&*file.inner, start..end.min(at + first.length as u64))?
+        {
+            return Ok(bytes.into());
+        }
         if first.length > LARGE_BATCH {
             check_crc(&file, at, &first)?;
         }
