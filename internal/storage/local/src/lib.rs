@@ -95,5 +95,5 @@ pub use options::{Options, Sorting};
 pub use recovery::{KnownLogs, RecoveryError};
 pub use state::{StateDb, StateError, StateProblem, catalog};
 pub use store::{Environment, LogStore, OpenError};
-pub use system::mapped_pages::handle_bus_errors;
+pub use system::{lower_priority, mapped_pages::handle_bus_errors};
 pub use wal::{appender::LocalAppender, replay::WalError};

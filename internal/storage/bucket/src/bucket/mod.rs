@@ -117,6 +117,7 @@ impl Bucket {
         let shared =
             SharedByHandles { options, requests, runtime: runtime.handle().clone(), _running: running };
         thread::Builder::new().name("ottla-bucket".into()).spawn(move || {
+            ottla_storage_local::lower_priority();
             let _ = runtime.block_on(ended);
             runtime.shutdown_background();
         })?;

@@ -137,6 +137,7 @@ impl Copier {
     fn spawn(&self, name: &'static str, body: Box<dyn FnOnce(&Shared) + Send>) -> io::Result<()> {
         let shared = self.shared.clone();
         let thread = thread::Builder::new().name(name.into()).spawn(move || {
+            ottla_storage_local::lower_priority();
             if catch_unwind(AssertUnwindSafe(|| body(&shared))).is_err() {
                 (shared.faults)(&format!("the thread {name} has panicked"));
                 shared.stop();

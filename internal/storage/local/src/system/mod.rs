@@ -31,6 +31,11 @@ pub fn mount_id(path: &Path) -> Option<u64> {
     system().mount_id(path)
 }
 
+/// Lets the threads that producers wait for go before the calling one.
+pub fn lower_priority() {
+    system().lower_priority();
+}
+
 /// Whether every page of a range is known to be in the page cache. The question loads nothing.
 pub(crate) fn is_cached(file: &dyn DiskFile, range: Range<u64>) -> bool {
     range.is_empty() || file.as_fd().is_some_and(|file| system().is_cached(file, range))
