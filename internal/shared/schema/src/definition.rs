@@ -6,9 +6,10 @@ use std::fmt;
 
 use crate::{
     avro,
+    error::printable,
     format::{
-        Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import, SCHEMA_BYTES_MAX, Steps,
-        TooCostly, clean, without_mark,
+        DIFFERENCES_MAX, Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import,
+        SCHEMA_BYTES_MAX, Steps, TooCostly, clean, without_mark,
     },
     json_schema, protobuf,
 };
@@ -65,6 +66,19 @@ impl Definition {
         }
     }
 
+    /// Applies the rules that only a new schema must follow. A stored schema that breaks them still works.
+    ///
+    /// # Errors
+    /// Clients could not use the schema.
+    pub fn check_new(&self) -> Result<(), String> {
+        in_its_format!(self.check_new()).map_err(|it| printable(&it))
+    }
+
+    /// Up to 20 parts of the schema that stay unchecked or are risky.
+    pub fn warnings(&self) -> Vec<String> {
+        in_its_format!(self.warnings()).iter().take(DIFFERENCES_MAX).map(|it| printable(it)).collect()
+    }
+
     /// The text to store and to return. JSON has no white space, and keeps the author's order of keys.
     pub fn text(&self) -> &str {
         in_its_format!(self.text())
@@ -101,6 +115,14 @@ impl Definition {
         }
     }
 
+    /// Avro only: the text with its references written out, for `format=resolved`.
+    pub fn resolved(&self) -> Option<String> {
+        match &self.0 {
+            Parsed::Avro(it) => Some(it.resolved()),
+            Parsed::Protobuf(_) | Parsed::Json(_) => None,
+        }
+    }
+
     /// Up to 20 incompatible changes from `old` to this schema.
     ///
     /// # Errors
@@ -124,12 +146,50 @@ impl Definition {
         }
     }
 
+    /// The same under the policy `LENIENT`, which only JSON Schema has.
+    ///
+    /// # Errors
+    /// The steps are spent.
+    pub fn lenient_differences(
+        &self,
+        old: &Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Vec<Difference>, TooCostly> {
+        match (&self.0, &old.0) {
+            (Parsed::Json(new), Parsed::Json(old)) => new.lenient_differences(old, direction, steps),
+            _ => self.differences(old, direction, steps),
+        }
+    }
+
+    /// Up to 20 changes from `old` that count as compatible, although a reader may get another value.
+    ///
+    /// # Errors
+    /// The steps are spent.
+    pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
+        match (&self.0, &old.0) {
+            (Parsed::Avro(new), Parsed::Avro(old)) => new.risks(old, steps),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// Checks a payload: the bytes after the id, which for Protobuf begin with the message indexes.
     ///
     /// # Errors
     /// The payload does not fit. The error names the field.
     pub fn validate(&self, payload: &[u8]) -> Result<(), String> {
         in_its_format!(self.validate(payload))
+    }
+
+    /// The same, and also checks the keyword `format` of JSON Schema.
+    ///
+    /// # Errors
+    /// The payload does not fit. The error names the field.
+    pub fn validate_with_formats(&self, payload: &[u8]) -> Result<(), String> {
+        match &self.0 {
+            Parsed::Json(it) => it.validate_with_formats(payload),
+            Parsed::Avro(_) | Parsed::Protobuf(_) => self.validate(payload),
+        }
     }
 
     /// Turns a payload into one line of JSON.
