@@ -36,6 +36,7 @@ mod input;
 mod json;
 mod json_schema;
 mod mismatch;
+mod number;
 mod protobuf;
 mod readable;
 mod references;

@@ -22,6 +22,16 @@ impl Node {
         Self::read(&mut text, 0)
     }
 
+    /// Also takes `NaN` and `Infinity` without quotes as numbers, because Python writes them so.
+    pub fn parse_record(mut text: &str) -> Result<Self, Invalid> {
+        let check = |text: &str| serde_json::from_str::<IgnoredAny>(text);
+        // The replacements keep the columns for the error.
+        check(text)
+            .or_else(|_| check(&text.replace("NaN", "0e0").replace("Infinity", "0e000000")))
+            .map_err(unreadable)?;
+        Self::read(&mut text, 0)
+    }
+
     /// The last of several equal keys counts.
     pub fn get(&self, key: &str) -> Option<&Self> {
         self.members().iter().rfind(|it| it.0 == key).map(|it| &it.1)
