@@ -6,7 +6,10 @@
 //! - An alternative of `oneOf` is added or widened, and overlaps another.
 //! - A subschema stops evaluating a property or an item that an outer `unevaluated` keyword refuses.
 
-use std::{collections::HashMap, mem};
+use std::{
+    collections::{HashMap, HashSet},
+    mem, ptr,
+};
 
 use ottla_lean::SortedMap;
 
@@ -21,10 +24,20 @@ const DEPTH_MAX: usize = 500;
 /// The price of memory: all steps together pay for 32 MB.
 const BYTES_PER_STEP: usize = 16;
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Policy {
+    Strict,
+    /// Assumes that the writer sends only the properties that it describes, and that the reader ignores unknown ones.
+    Lenient,
+    /// Strict, and `format` counts as a constraint.
+    WithFormats,
+}
+
 pub(super) fn differences(
     new: &Graph,
     old: &Graph,
     direction: Direction,
+    policy: Policy,
     steps: &mut Steps,
 ) -> Result<Found, TooCostly> {
     let (new, old) = (Side { graph: new, age: "new" }, Side { graph: old, age: "old" });
@@ -33,6 +46,7 @@ pub(super) fn differences(
         reader,
         writer,
         steps,
+        policy,
         depth: 0,
         known: HashMap::new(),
         assumed: Vec::new(),
@@ -67,12 +81,23 @@ struct Claim {
     part: Part,
     written: Id,
     types: Types,
+    /// Only a lenient claim has one.
+    scope: Option<Scope>,
+}
+
+/// Leads to all nodes of the writer that describe one value. A property that one of them lacks may be in another.
+#[derive(Clone, Copy, Eq, Hash, PartialEq)]
+struct Scope {
+    root: Id,
+    /// The innermost alternative that the value is known to match.
+    branch: Option<Id>,
 }
 
 struct Comparison<'a> {
     reader: Side<'a>,
     writer: Side<'a>,
     steps: &'a mut Steps,
+    policy: Policy,
     depth: usize,
     /// The verdicts, by the reader's age. A claim counts as true while it is checked, which ends recursion.
     known: HashMap<(&'static str, Claim), Found>,
@@ -84,7 +109,7 @@ struct Comparison<'a> {
 
 impl Comparison<'_> {
     fn whole(&mut self, read: Id, written: Id) -> Compared {
-        self.check(Claim { read, part: Part::Whole, written, types: ALL })
+        self.any_guarantees(read, &[written], ALL)
     }
 
     fn check(&mut self, mut claim: Claim) -> Compared {
@@ -169,7 +194,8 @@ impl Comparison<'_> {
     fn all_branches(&mut self, claim: Claim, choice: &Choice) -> Compared {
         let (mut found, mut seen, mut may_overlap) = (Found::new(), 0, false);
         for &written in &choice.branches {
-            merge(&mut found, self.check(Claim { written, ..claim })?);
+            let scope = claim.scope.map(|it| Scope { branch: Some(written), ..it });
+            merge(&mut found, self.check(Claim { written, scope, ..claim })?);
             let types = self.writer.graph.nodes[written].types & claim.types;
             may_overlap |= seen & types != 0;
             seen |= types;
@@ -215,7 +241,8 @@ impl Comparison<'_> {
         Ok(Found::new())
     }
 
-    fn own(&mut self, Claim { read, written, types, .. }: Claim) -> Compared {
+    fn own(&mut self, Claim { read, written, types, scope, .. }: Claim) -> Compared {
+        let new_format = self.new_format(read, written).filter(|_| types & STRING != 0);
         let (read, written) = (&self.reader.graph.nodes[read], &self.writer.graph.nodes[written]);
         if types & !read.types != 0 {
             return Ok(vec![self.allows(&if read.types == 0 {
@@ -226,15 +253,23 @@ impl Comparison<'_> {
         }
         self.steps.take((read.memory() + written.memory()) as u64 / 256)?;
         let mut found = self.limits(read, written, types);
+        found.extend(new_format);
         if types & ARRAY != 0 {
             found.extend(self.array(read, written)?);
         }
         if types & OBJECT != 0 {
-            found.extend(self.properties(read, written)?);
-            found.extend(self.object(read, written)?);
+            let parts = scope.map(|it| self.writer.parts(it, self.steps)).transpose()?;
+            found.extend(self.properties(read, written, parts.as_deref())?);
+            found.extend(self.object(read, written, parts.as_deref())?);
         }
         found.extend(self.logic(read, written, types)?);
         Ok(found)
+    }
+
+    fn new_format(&self, read: Id, written: Id) -> Option<Difference> {
+        let ours = self.reader.graph.formats.get(&read).filter(|_| self.policy == Policy::WithFormats)?.name;
+        let is_new = self.writer.graph.formats.get(&written).is_none_or(|it| it.name != ours);
+        is_new.then(|| self.demands(&format!("the format {ours}")))
     }
 
     /// The keywords that have no subschema.
@@ -317,8 +352,7 @@ impl Comparison<'_> {
         if let Some((ours, count)) = read.contains {
             let theirs = match written.contains {
                 Some((id, theirs))
-                    if self.whole(ours, id)?.is_empty()
-                        && (count.max.is_none() || self.is_narrower(ours, id)?) =>
+                    if self.is_wider(ours, id)? && (count.max.is_none() || self.is_narrower(ours, id)?) =>
                 {
                     theirs
                 }
@@ -331,8 +365,8 @@ impl Comparison<'_> {
         Ok(found)
     }
 
-    /// The properties that either side names.
-    fn properties(&mut self, read: &Node, written: &Node) -> Compared {
+    /// The properties that either side names. `parts` are the nodes in the scope of a lenient claim.
+    fn properties(&mut self, read: &Node, written: &Node, parts: Option<&[&Node]>) -> Compared {
         let mut found = Found::new();
         for name in read
             .properties
@@ -340,7 +374,15 @@ impl Comparison<'_> {
             .chain(written.properties.keys().filter(|it| !read.properties.contains_key(*it)))
         {
             let theirs = self.writer.schemas_of(written, name, self.steps)?;
+            if let Some(parts) = parts
+                && !self.writer.describes(parts, name, self.steps)?
+            {
+                continue;
+            }
             for ours in self.reader.schemas_of(read, name, self.steps)? {
+                if parts.is_some() && ours == NOTHING && !read.properties.contains_key(name) {
+                    continue;
+                }
                 let mut more = self.any_guarantees(ours, &theirs, ALL)?;
                 if !more.is_empty()
                     && let Some(reason) = self.one_sided(read, written, name, ours, &theirs)
@@ -361,7 +403,7 @@ impl Comparison<'_> {
         let (reader, writer) = (self.reader.age, self.writer.age);
         if theirs == [ANYTHING] && !written.properties.contains_key(name) {
             let remedy = self.remedy(
-                "this needs \"additionalProperties\": false in the old schema, or the level FORWARD",
+                "this needs \"additionalProperties\": false in the old schema, the policy LENIENT, or the level FORWARD",
                 "keep the property",
             );
             return Some(format!(
@@ -374,8 +416,14 @@ impl Comparison<'_> {
     }
 
     /// The keywords for the properties that neither side names, and dependencies.
-    fn object(&mut self, read: &Node, written: &Node) -> Compared {
-        let mut pairs = vec![(".*".to_owned(), others(read), others(written))];
+    fn object(&mut self, read: &Node, written: &Node, parts: Option<&[&Node]>) -> Compared {
+        let adds_nothing = |it: &&Node| {
+            others(it) == ANYTHING
+                && (ptr::eq(*it, written) || (it.properties.is_empty() && it.pattern_properties.is_empty()))
+        };
+        let may_narrow = parts.is_some_and(|it| others(read) == NOTHING || it.iter().all(adds_nothing));
+        let mut pairs =
+            Vec::from_iter((!may_narrow).then(|| (".*".to_owned(), others(read), others(written))));
         let (ours, theirs) =
             (self.reader.patterns(read, self.steps)?, self.writer.patterns(written, self.steps)?);
         for (source, &id) in &ours {
@@ -421,7 +469,7 @@ impl Comparison<'_> {
         }
         if let Some([test, then, otherwise]) = read.condition {
             let theirs = match written.condition {
-                Some(it) if self.whole(test, it[0])?.is_empty() && self.is_narrower(test, it[0])? => it,
+                Some(it) if self.is_wider(test, it[0])? && self.is_narrower(test, it[0])? => it,
                 _ => [ANYTHING; 3],
             };
             found.extend(below(" (then)", self.any_guarantees(then, &[theirs[1]], types)?));
@@ -434,7 +482,9 @@ impl Comparison<'_> {
     fn any_guarantees(&mut self, read: Id, all_written: &[Id], types: Types) -> Compared {
         let mut found = Found::new();
         for &written in all_written {
-            found = self.check(Claim { read, part: Part::Whole, written, types })?;
+            let is_lenient = self.policy == Policy::Lenient && written != ANYTHING && all_written.len() == 1;
+            let scope = is_lenient.then_some(Scope { root: written, branch: None });
+            found = self.check(Claim { read, part: Part::Whole, written, types, scope })?;
             if found.is_empty() {
                 break;
             }
@@ -445,8 +495,17 @@ impl Comparison<'_> {
     /// Whether the writer's node accepts all values of the reader's node.
     fn is_narrower(&mut self, read: Id, written: Id) -> Result<bool, TooCostly> {
         mem::swap(&mut self.reader, &mut self.writer);
-        let found = self.whole(written, read);
+        let verdict = self.is_wider(written, read);
         mem::swap(&mut self.reader, &mut self.writer);
+        verdict
+    }
+
+    /// Whether the reader's node accepts all values of the writer's node. This compares conditions, so it is never lenient.
+    fn is_wider(&mut self, read: Id, written: Id) -> Result<bool, TooCostly> {
+        let policy = self.policy;
+        self.policy = if policy == Policy::Lenient { Policy::Strict } else { policy };
+        let found = self.whole(read, written);
+        self.policy = policy;
         Ok(found?.is_empty())
     }
 
@@ -481,13 +540,50 @@ impl<'a> Side<'a> {
         pairs.map(|it| steps.take(1 + it.0.len() as u64 / 256).map(|()| it)).collect()
     }
 
+    /// The nodes that may apply to the value of a scope.
+    fn parts(self, scope: Scope, steps: &mut Steps) -> Result<Vec<&'a Node>, TooCostly> {
+        let (mut parts, mut seen, mut pending) = (Vec::new(), HashSet::new(), vec![scope.root]);
+        while let Some(id) = pending.pop() {
+            steps.take(1)?;
+            if !seen.insert(id) {
+                continue;
+            }
+            let node = &self.graph.nodes[id];
+            parts.push(node);
+            pending.extend(conjuncts(node).chain(node.dependencies.iter().map(|it| it.1)));
+            pending.extend(node.condition.iter().flat_map(|it| &it[1..]));
+            for Choice { branches, .. } in &node.choices {
+                steps.take(branches.len() as u64 / 64)?;
+                match scope.branch.filter(|it| branches.contains(it)) {
+                    Some(branch) => pending.push(branch),
+                    None => pending.extend(branches),
+                }
+            }
+        }
+        Ok(parts)
+    }
+
+    /// Whether one of the nodes names a property, or has a schema for its values.
+    fn describes(self, nodes: &[&Node], name: &str, steps: &mut Steps) -> Result<bool, TooCostly> {
+        for node in nodes {
+            steps.take(1 + name.len() as u64 / 256)?;
+            if node.properties.contains_key(name)
+                || !matches!(self.schemas_of(node, name, steps)?[..], [ANYTHING | NOTHING])
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The schemas that apply to a property. There is at least one.
     fn schemas_of(self, node: &Node, name: &str, steps: &mut Steps) -> Result<Vec<Id>, TooCostly> {
         let mut ids = Vec::new();
         for &(pattern, id) in &node.pattern_properties {
-            let pattern = &self.graph.patterns[pattern];
-            steps.take(pattern.steps(name))?;
-            if pattern.matches(name) != Some(false) {
+            let (matches, cost) =
+                self.graph.patterns[pattern].matches(name, Steps::MAX.saturating_sub(steps.used()));
+            steps.take(cost)?;
+            if matches != Some(false) {
                 ids.push(id);
             }
         }

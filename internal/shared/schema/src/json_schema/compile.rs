@@ -6,17 +6,22 @@ use ottla_lean::SortedSet;
 use serde_json::{Map, Value};
 
 use super::{
+    draft::Draft,
+    formats::StringFormat,
     instance::Instance,
     node::{ALL, ANYTHING, Bound, Choice, Count, Graph, Id, NOTHING, Node, TYPE_NAMES, identity, type_of},
     pattern::Pattern,
-    resources::{Draft, Located, Resources},
+    resources::{Located, META_SCHEMA, Resources},
+    warnings::Warnings,
 };
 
 const NODES_MAX: usize = 50_000;
 const BYTES_MAX: usize = 32 << 20;
+/// Patterns that need backtracking have their own limit, so that they cannot push a stored schema over [`BYTES_MAX`].
+const BACKTRACKING_BYTES_MAX: usize = 4 << 20;
 
-pub(super) fn compile(documents: &[(&str, Value)]) -> Result<Graph, String> {
-    let resources = &Resources::index(documents)?;
+pub(super) fn compile(documents: &[(&str, Value)], infers_drafts: bool) -> Result<Graph, String> {
+    let resources = &Resources::index(documents, infers_drafts)?;
     let graph =
         Graph { nodes: vec![Node { types: ALL, ..Node::default() }, Node::default()], ..Graph::default() };
     let mut compiler = Compiler {
@@ -27,6 +32,8 @@ pub(super) fn compile(documents: &[(&str, Value)]) -> Result<Graph, String> {
         pending: Vec::new(),
         resource: 0,
         bytes: 0,
+        backtracking_bytes_left: BACKTRACKING_BYTES_MAX,
+        warnings: Warnings::default(),
     };
     compiler.graph.root = compiler.child(&documents[0].1)?;
     for &(name, at) in &resources.dynamic_anchors {
@@ -35,12 +42,13 @@ pub(super) fn compile(documents: &[(&str, Value)]) -> Result<Graph, String> {
     }
     while let Some((id, (schema, resource))) = compiler.pending.pop() {
         compiler.resource = resource;
-        let node = compiler.node(schema)?;
+        let node = compiler.node(id, schema)?;
         compiler.spend(node.memory())?;
         compiler.graph.has_unevaluated |= node.unevaluated_items.or(node.unevaluated_properties).is_some();
         compiler.graph.nodes[id] = node;
     }
     compiler.graph.nodes.shrink_to_fit();
+    compiler.graph.warnings = compiler.warnings.lines(documents);
     Ok(compiler.graph)
 }
 
@@ -54,10 +62,12 @@ struct Compiler<'a> {
     /// The resource of the current node.
     resource: usize,
     bytes: usize,
+    backtracking_bytes_left: usize,
+    warnings: Warnings<'a>,
 }
 
 impl<'a> Compiler<'a> {
-    fn node(&mut self, schema: &'a Value) -> Result<Node, String> {
+    fn node(&mut self, id: Id, schema: &'a Value) -> Result<Node, String> {
         let draft = self.resources.draft(self.resource);
         let mut node = Node {
             resource: self.resource,
@@ -67,10 +77,20 @@ impl<'a> Compiler<'a> {
         };
         let is_only_reference = draft < Draft::V2019 && schema.get("$ref").is_some();
         for (keyword, value) in object(schema)? {
-            if first_draft(keyword) <= draft && (!is_only_reference || keyword == "$ref") {
-                self.keyword(&mut node, schema, keyword, value)
-                    .map_err(|why| format!("\"{keyword}\": {:.100}: {why}", value.to_string()))?;
+            if Draft::first_with(keyword) > draft
+                || (is_only_reference && !matches!(&**keyword, "$ref" | "$schema"))
+            {
+                self.warnings.skipped(schema, keyword, draft);
+                continue;
             }
+            self.warnings.read(schema, keyword, draft);
+            if keyword == "format"
+                && let Some(format) = value.as_str().and_then(StringFormat::named)
+            {
+                self.graph.formats.insert(id, format);
+            }
+            self.keyword(&mut node, schema, keyword, value)
+                .map_err(|why| format!("\"{keyword}\": {:.100}: {why}", value.to_string()))?;
         }
         Ok(node)
     }
@@ -90,6 +110,9 @@ impl<'a> Compiler<'a> {
                     .resources
                     .resolve(self.resource, reference)
                     .ok_or("it is neither in the schema nor among its references")?;
+                if ptr::eq(target.0, &META_SCHEMA) {
+                    self.warnings.add(schema, "a $ref to a meta-schema is never checked".into());
+                }
                 let (id, anchor) = (self.id(target)?, reference.split_once('#').unwrap_or_default().1);
                 if keyword != "$ref"
                     && (target.0["$dynamicAnchor"] == anchor || target.0["$recursiveAnchor"] == true)
@@ -138,7 +161,7 @@ impl<'a> Compiler<'a> {
             "multipleOf" => return Err("expected a positive number".into()),
             "minLength" => node.length.min = count(value)?,
             "maxLength" => node.length.max = Some(count(value)?),
-            "pattern" => node.pattern = Some(self.pattern(string(value)?)?),
+            "pattern" => node.pattern = Some(self.pattern(schema, string(value)?)?),
             "allOf" => node.all.extend(self.children(value)?),
             "anyOf" | "oneOf" => node
                 .choices
@@ -150,7 +173,7 @@ impl<'a> Compiler<'a> {
             }
             _ => {
                 self.array_keyword(node, schema, keyword, value)?;
-                self.object_keyword(node, keyword, value)?;
+                self.object_keyword(node, schema, keyword, value)?;
             }
         }
         Ok(())
@@ -184,7 +207,13 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    fn object_keyword(&mut self, node: &mut Node, keyword: &str, value: &'a Value) -> Result<(), String> {
+    fn object_keyword(
+        &mut self,
+        node: &mut Node,
+        schema: &'a Value,
+        keyword: &str,
+        value: &'a Value,
+    ) -> Result<(), String> {
         match keyword {
             "minProperties" => node.property_count.min = count(value)?,
             "maxProperties" => node.property_count.max = Some(count(value)?),
@@ -196,7 +225,7 @@ impl<'a> Compiler<'a> {
             }
             "patternProperties" => {
                 for (pattern, it) in object(value)? {
-                    node.pattern_properties.push((self.pattern(pattern)?, self.child(it)?));
+                    node.pattern_properties.push((self.pattern(schema, pattern)?, self.child(it)?));
                 }
             }
             "additionalProperties" => node.other_properties = Some(self.child(value)?),
@@ -248,14 +277,19 @@ impl<'a> Compiler<'a> {
         Ok(self.graph.nodes.len() - 1)
     }
 
-    fn pattern(&mut self, source: &'a str) -> Result<usize, String> {
+    fn pattern(&mut self, schema: &'a Value, source: &'a str) -> Result<usize, String> {
         if !self.patterns.contains_key(source) {
-            let pattern = Pattern::new(source, self.bytes < BYTES_MAX / 2)?;
+            let pattern =
+                Pattern::new(source, self.bytes < BYTES_MAX / 2, &mut self.backtracking_bytes_left)?;
             self.spend(pattern.effort)?;
             self.patterns.insert(source, self.graph.patterns.len());
             self.graph.patterns.push(pattern);
         }
-        Ok(self.patterns[source])
+        let index = self.patterns[source];
+        if let Some(reason) = self.graph.patterns[index].why_unchecked() {
+            self.warnings.add(schema, format!("the pattern {source:.100} is not checked, because {reason}"));
+        }
+        Ok(index)
     }
 
     fn spend(&mut self, bytes: usize) -> Result<(), String> {
@@ -265,22 +299,6 @@ impl<'a> Compiler<'a> {
         } else {
             Ok(())
         }
-    }
-}
-
-fn first_draft(keyword: &str) -> Draft {
-    match keyword {
-        "const" | "contains" | "propertyNames" => Draft::V6,
-        "if" => Draft::V7,
-        "$recursiveRef"
-        | "dependentRequired"
-        | "dependentSchemas"
-        | "minContains"
-        | "maxContains"
-        | "unevaluatedItems"
-        | "unevaluatedProperties" => Draft::V2019,
-        "$dynamicRef" | "prefixItems" => Draft::V2020,
-        _ => Draft::V4,
     }
 }
 

@@ -1,22 +1,27 @@
-//! JSON Schema, drafts 4 to 2020-12. A schema that names no known draft is read as draft 7.
+//! JSON Schema, drafts 4 to 2020-12. A schema that names no known draft is read as draft 7, unless it has later keywords.
 //!
 //! A schema compiles to one graph, which serves validation and comparison. We validate without a library because
 //! every step must count against a limit: a few `$ref`s can describe exponential work.
 //!
-//! `format`, `default` and the `content` keywords are annotations. `pattern` says which patterns are not checked.
+//! `format` is checked on request. `warnings` reports the keywords that are not checked.
 
 mod alphabet;
+mod backtrack;
 mod compare;
 mod compile;
+mod draft;
+mod formats;
 mod instance;
 mod node;
 mod pattern;
 mod resources;
 mod validate;
+mod warnings;
 
 use ottla_lean::SortedMap;
 use serde_json::{Value, value::RawValue};
 
+use self::compare::Policy;
 use crate::{
     Difference, Direction, Import, Steps, TooCostly,
     json::{Json, compact},
@@ -32,6 +37,8 @@ pub(crate) struct Definition {
     text: String,
     title: Option<String>,
     graph: node::Graph,
+    /// Why the schema is invalid in the draft that its keywords imply.
+    flaw: Option<String>,
 }
 
 impl Definition {
@@ -46,7 +53,21 @@ impl Definition {
             ));
         }
         let title = documents[0].1["title"].as_str().map(String::from);
-        Ok(Self { title, graph: compile::compile(&documents)?, text: compact(text) })
+        let (graph, flaw) = match compile::compile(&documents, true) {
+            Ok(graph) => (graph, None),
+            // Releases up to 0.3 stored such schemas, because they read them as draft 7.
+            Err(flaw) => (compile::compile(&documents, false)?, Some(flaw)),
+        };
+        Ok(Self { title, graph, flaw, text: compact(text) })
+    }
+
+    pub fn check_new(&self) -> Result<(), String> {
+        let Some(flaw) = &self.flaw else { return Ok(()) };
+        Err(format!("{flaw}; correct that, or name draft-07 in $schema"))
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        self.graph.warnings.clone()
     }
 
     pub fn text(&self) -> &str {
@@ -76,10 +97,42 @@ impl Definition {
         direction: Direction,
         steps: &mut Steps,
     ) -> Result<Vec<Difference>, TooCostly> {
-        compare::differences(&self.graph, &old.graph, direction, steps)
+        compare::differences(&self.graph, &old.graph, direction, Policy::Strict, steps)
+    }
+
+    pub fn lenient_differences(
+        &self,
+        old: &Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Vec<Difference>, TooCostly> {
+        compare::differences(&self.graph, &old.graph, direction, Policy::Lenient, steps)
+    }
+
+    /// The changes that matter only to a reader that checks formats.
+    pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
+        if self.graph.formats.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut compare =
+            |policy| compare::differences(&self.graph, &old.graph, Direction::Backward, policy, steps);
+        let mut found = compare(Policy::WithFormats)?;
+        if !found.is_empty() {
+            let incompatible = compare(Policy::Strict)?;
+            found.retain(|it| !incompatible.contains(it));
+        }
+        Ok(found)
     }
 
     pub fn validate(&self, payload: &[u8]) -> Result<(), String> {
+        self.check_payload(payload, false)
+    }
+
+    pub fn validate_with_formats(&self, payload: &[u8]) -> Result<(), String> {
+        self.check_payload(payload, true)
+    }
+
+    fn check_payload(&self, payload: &[u8], checks_formats: bool) -> Result<(), String> {
         count_tree(payload, RECORD_COSTS, &mut 0)?;
         let mended;
         let value = match serde_json::from_slice(payload) {
@@ -89,7 +142,7 @@ impl Definition {
                 serde_json::from_slice(&mended).map_err(not_json)?
             }
         };
-        validate::record(&self.graph, &value, payload.len())
+        validate::record(&self.graph, &value, payload.len(), checks_formats)
     }
 
     pub fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {

@@ -5,7 +5,7 @@ use std::{cmp::Ordering, collections::HashMap};
 use ottla_lean::{SortedMap, SortedSet};
 use serde_json::{Number, Value};
 
-use super::{instance::Instance, pattern::Pattern};
+use super::{formats::StringFormat, instance::Instance, pattern::Pattern};
 
 /// An index into [`Graph::nodes`].
 pub(super) type Id = usize;
@@ -39,10 +39,13 @@ pub(super) struct Graph {
     pub root: Id,
     pub nodes: Vec<Node>,
     pub patterns: Vec<Pattern>,
+    /// The nodes with a `format` that we can check.
+    pub formats: HashMap<Id, &'static StringFormat>,
     /// By name, then by resource. `$recursiveAnchor` has the empty name.
     pub dynamic_anchors: HashMap<String, SortedMap<usize, Id>>,
     /// Whether validation must track which properties and items it has evaluated.
     pub has_unevaluated: bool,
+    pub warnings: Vec<String>,
 }
 
 #[derive(Default)]
@@ -115,6 +118,8 @@ impl Graph {
             .map(Node::memory)
             .chain(self.patterns.iter().map(Pattern::memory))
             .chain(anchors)
+            .chain(self.warnings.iter().map(String::len))
+            .chain([32 * self.formats.len()])
             .sum()
     }
 }

@@ -1,7 +1,7 @@
-//! The regular expressions of a schema, on an engine that takes linear time.
+//! The regular expressions of a schema. They run in linear time, unless they have look-around or back-references.
 //!
-//! That engine has no look-around and no back-references. A pattern that needs them, or is too large to compile,
-//! is accepted but not checked, and never causes the refusal of a record.
+//! A pattern that is too large to compile, or has unknown syntax, is accepted with a warning. It is not checked, and never
+//! causes the refusal of a record.
 
 use ottla_text::regex::{LARGE_CLASSES_MAX, large_classes, may_set_flag};
 use regex_automata::{meta::Regex, nfa::thompson::WhichCaptures};
@@ -11,7 +11,10 @@ use regex_syntax::{
     hir::{Hir, HirKind, Look},
 };
 
-use super::alphabet::Alphabet;
+use super::{
+    alphabet::Alphabet,
+    backtrack::{Group, Program},
+};
 
 const SOURCE_BYTES_MAX: usize = 4096;
 const PROGRAM_BYTES_MAX: usize = 2 << 20;
@@ -21,30 +24,47 @@ const CLASS_BYTES: usize = 4096;
 const FOLDED_CLASS_BYTES: usize = 32 << 10;
 const CACHE_BYTES_MAX: usize = 64 << 10;
 
+const TOO_LARGE: Engine = Engine::Unchecked("it is too large");
+const NO_SPACE: Engine = Engine::Unchecked("the schema's patterns are too large together");
+const UNKNOWN_SYNTAX: Engine = Engine::Unchecked("its syntax is invalid or not supported");
+
 pub(super) struct Pattern {
     pub source: String,
-    /// About how many bytes the compiler has built, even if it gave up.
+    /// About how many bytes the compiler of the linear engine has built, even if it gave up.
     pub effort: usize,
-    regex: Option<Regex>,
-    alphabet: Alphabet,
-    /// The most positions in the pattern that a search may have to follow at once.
-    width: u64,
+    engine: Engine,
+}
+
+enum Engine {
+    Linear {
+        regex: Regex,
+        alphabet: Alphabet,
+        /// The most positions in the pattern that a search may have to follow at once.
+        width: u64,
+    },
+    Backtracking(Program),
+    /// With the reason.
+    Unchecked(&'static str),
 }
 
 impl Pattern {
     /// `has_space` tells whether the schema may spend more effort on patterns.
-    pub fn new(source: &str, has_space: bool) -> Result<Self, String> {
-        let unchecked =
-            Self { source: source.into(), effort: 0, regex: None, alphabet: Alphabet::default(), width: 0 };
+    pub fn new(source: &str, has_space: bool, backtracking_bytes_left: &mut usize) -> Result<Self, String> {
+        let done = |engine, effort| Ok(Self { source: source.into(), effort, engine });
         if !has_space || source.len() > SOURCE_BYTES_MAX {
-            return Ok(unchecked);
+            return done(if has_space { TOO_LARGE } else { NO_SPACE }, 0);
         }
-        let translated = translate(source);
+        let (translated, groups) = translate(source);
         let folded = if may_set_flag(&translated, 'i') { large_classes(&translated) } else { 0 };
         if folded > LARGE_CLASSES_MAX {
-            return Ok(unchecked);
+            return done(TOO_LARGE, 0);
         }
-        let hir = match regex_syntax::ParserBuilder::new().nest_limit(50).build().parse(&translated) {
+        let classes = source.matches(r"\p").count() + source.matches(r"\P").count();
+        let class_bytes = classes * CLASS_BYTES + folded * FOLDED_CLASS_BYTES;
+        if groups.iter().any(|it| !matches!(it, Group::Capture(_))) {
+            return done(backtracking(&translated, &groups, class_bytes, backtracking_bytes_left), 0);
+        }
+        let hir = match parser().parse(&translated) {
             Ok(hir) => hir,
             Err(Error::Parse(error))
                 if matches!(
@@ -56,9 +76,9 @@ impl Pattern {
             }
             // Each Unicode class before the error has been expanded.
             Err(Error::Translate(_)) => {
-                return Ok(Self { effort: (source.len() << 10) + folded * FOLDED_CLASS_BYTES, ..unchecked });
+                return done(UNKNOWN_SYNTAX, (source.len() << 10) + folded * FOLDED_CLASS_BYTES);
             }
-            Err(_) => return Ok(unchecked),
+            Err(_) => return done(UNKNOWN_SYNTAX, 0),
         };
         let config = Regex::config()
             .nfa_size_limit(Some(PROGRAM_BYTES_MAX))
@@ -67,36 +87,72 @@ impl Pattern {
             .dfa(false)
             .onepass(false)
             .backtrack(false);
-        let (width, classes) =
-            (search_width(&hir), source.matches(r"\p").count() + source.matches(r"\P").count());
+        let width = search_width(&hir);
         let (alphabet, hir) = Alphabet::of(hir);
         let regex = Regex::builder().configure(config).build_from_hir(&hir).ok();
         let effort = regex.as_ref().map_or(PROGRAM_BYTES_MAX, |it| it.memory_usage() + 4096)
             + alphabet.memory()
-            + classes * CLASS_BYTES
-            + folded * FOLDED_CLASS_BYTES;
-        Ok(Self { effort, width: if regex.is_some() { width } else { 0 }, regex, alphabet, ..unchecked })
+            + class_bytes;
+        done(regex.map_or(TOO_LARGE, |regex| Engine::Linear { regex, alphabet, width }), effort)
     }
 
-    /// `None` if the pattern is not checked.
-    pub fn matches(&self, text: &str) -> Option<bool> {
-        self.regex.as_ref().map(|it| it.is_match(&*self.alphabet.translate(text)))
+    pub fn why_unchecked(&self) -> Option<&'static str> {
+        if let Engine::Unchecked(reason) = self.engine { Some(reason) } else { None }
     }
 
-    /// The cost of [`Self::matches`] in the worst case.
-    pub fn steps(&self, text: &str) -> u64 {
-        let bytes = text.len() as u64;
-        1 + bytes.saturating_mul(self.width) / 32
+    /// Returns the verdict and its cost in steps. There is no verdict if the pattern is not checked, or the cost exceeds `steps_max`.
+    pub fn matches(&self, text: &str, steps_max: u64) -> (Option<bool>, u64) {
+        match &self.engine {
+            Engine::Linear { regex, alphabet, width } => {
+                let steps = 1 + (text.len() as u64).saturating_mul(*width) / 32;
+                ((steps <= steps_max).then(|| regex.is_match(&*alphabet.translate(text))), steps)
+            }
+            Engine::Backtracking(program) => program
+                .search(text, steps_max)
+                .map_or((None, steps_max + 1), |(is_match, steps)| (Some(is_match), steps)),
+            Engine::Unchecked(_) => (None, 1),
+        }
     }
 
-    /// Searches add caches of about the size of the program.
     pub fn memory(&self) -> usize {
-        size_of::<Self>() + self.source.len() + if self.regex.is_some() { 3 * self.effort } else { 0 }
+        let engine = match &self.engine {
+            // Searches add caches of about the size of the program.
+            Engine::Linear { .. } => 3 * self.effort,
+            Engine::Backtracking(program) => program.memory(),
+            Engine::Unchecked(_) => 0,
+        };
+        size_of::<Self>() + self.source.len() + engine
     }
 }
 
-/// Rewrites the parts of ECMAScript's syntax that have another meaning for our engine.
-fn translate(source: &str) -> String {
+fn parser() -> regex_syntax::Parser {
+    regex_syntax::ParserBuilder::new().nest_limit(50).build()
+}
+
+/// Takes the effort from `bytes_left`, even if it gives up.
+fn backtracking(
+    translated: &str,
+    groups: &[Group<'_>],
+    class_bytes: usize,
+    bytes_left: &mut usize,
+) -> Engine {
+    if *bytes_left <= class_bytes {
+        return NO_SPACE;
+    }
+    *bytes_left -= class_bytes;
+    // Our back-references compare exactly, and a comment could contain the start of a group.
+    let has_reference = groups.iter().any(|it| matches!(it, Group::Reference(_)));
+    if may_set_flag(translated, 'x') || (has_reference && may_set_flag(translated, 'i')) {
+        return UNKNOWN_SYNTAX;
+    }
+    let Ok(hir) = parser().parse(translated) else { return UNKNOWN_SYNTAX };
+    Program::new(&hir, groups, bytes_left)
+        .map_or(Engine::Unchecked("it is too large or not supported"), Engine::Backtracking)
+}
+
+/// Rewrites the parts of ECMAScript's syntax that have another meaning for our parser. Also lists the capture groups of the result.
+fn translate(source: &str) -> (String, Vec<Group<'_>>) {
+    let mut groups = Vec::new();
     let (mut out, mut chars, mut in_class) = (String::new(), source.chars(), false);
     // The length of `out` before the first item of the current class.
     let mut first_item = 0;
@@ -106,6 +162,17 @@ fn translate(source: &str) -> String {
             '\\' if let Some(rest) = chars.as_str().strip_prefix("p{Punct}") => {
                 chars = rest.chars();
                 out += "[[:punct:]]";
+            }
+            _ if !in_class && let Some((name, rest)) = back_reference(char, chars.as_str()) => {
+                chars = rest.chars();
+                groups.push(Group::Reference(name));
+                // The parser would simplify a repetition of an empty group.
+                out += "(a*)";
+            }
+            '(' if !in_class && let Some((group, rest)) = group(chars.as_str()) => {
+                chars = rest.chars();
+                groups.push(group);
+                out.push(char);
             }
             '\\' => match chars.next() {
                 Some('d') => out += "[0-9]",
@@ -137,7 +204,29 @@ fn translate(source: &str) -> String {
             }
         }
     }
-    out
+    (out, groups)
+}
+
+/// Reads the text after an opening parenthesis. Returns the group, and the text that remains for the parser.
+fn group(text: &str) -> Option<(Group<'_>, &str)> {
+    let around = |is_behind, sign: u8| Group::Around { is_behind, is_negated: sign == b'!' };
+    Some(match *text.as_bytes() {
+        [b'?', sign @ (b'=' | b'!'), ..] => (around(false, sign), &text[2..]),
+        [b'?', b'<', sign @ (b'=' | b'!'), ..] => (around(true, sign), &text[3..]),
+        [b'?', b'<', ..] | [b'?', b'P', b'<', ..] => (Group::Capture(text.split(['<', '>']).nth(1)), text),
+        [b'?', ..] => return None,
+        _ => (Group::Capture(None), text),
+    })
+}
+
+/// Reads `\1`, `\k<name>` or Python's `(?P=name)`. Returns the number or name, and the remaining text.
+fn back_reference(first: char, text: &str) -> Option<(&str, &str)> {
+    match (first, text.as_bytes()) {
+        ('\\', [b'1'..=b'9', ..]) => Some(text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())),
+        ('\\', _) => text.strip_prefix("k<")?.split_once('>'),
+        ('(', _) => text.strip_prefix("?P=")?.split_once(')'),
+        _ => None,
+    }
 }
 
 fn starts_with_class(text: &str) -> bool {
@@ -168,6 +257,63 @@ fn width(hir: &Hir) -> u64 {
 mod tests {
     use super::*;
 
+    fn compiled(source: &str) -> Pattern {
+        Pattern::new(source, true, &mut (1 << 20)).unwrap()
+    }
+
+    impl Pattern {
+        fn verdict(&self, text: &str) -> Option<bool> {
+            self.matches(text, 1_000_000).0
+        }
+    }
+
+    #[test]
+    fn look_around_and_back_references_are_checked() {
+        for (source, matching, others) in [
+            (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", "1.5 -.5 007", "free . + 1.2.3"),
+            (r"^(?=.*\d)(?=.*\p{Lu}).{3,4}$", "a1É 1Abc", "abc1 A1 A1bcd"),
+            ("^((?!ab).)*$", "ba aéb", "cabc"),
+            ("(?<=^aé+)c", "aééc", "ac éac baéc"),
+            (r"(?<!a(?=b))[(b]\b", "b a(c", "ab bc"),
+            (r"^(?=.)(a|bc)\1{2}$", "aaa bcbcbc", "aa abca"),
+            (r"^(?<q>.)\k<q>(?P=q)$", "ééé", "aab"),
+            (r"^(a)?b\1*$", "b abaa", "ba"),
+            (r"(?<=\1(.))x", "aax", "abx"),
+            (r"^(?=(a+?))\1b", "ab", "aab"),
+            (r"^(?:(?=(a))b|a)\1$", "a", "aa"),
+            ("^(?:(?=a)|b)*a$", "a bba", "b"),
+        ] {
+            let pattern = compiled(source);
+            assert_eq!(matching.split(' ').find(|it| pattern.verdict(it) != Some(true)), None, "{source}");
+            assert_eq!(others.split(' ').find(|it| pattern.verdict(it) != Some(false)), None, "{source}");
+        }
+        for source in ["(?=a", r"(a)\2", r"(?i)(a)\1", "(((?=a){999}){999}){999}"] {
+            assert!(compiled(source).why_unchecked().is_some(), "{source}");
+        }
+    }
+
+    #[test]
+    fn both_engines_agree_on_random_patterns() {
+        fn source(random: &mut fastrand::Rng, depth: u32) -> String {
+            if depth == 0 {
+                return random.choice(["a", "é", "aé", ".", "[^a]", "", "^", "$", r"\b"]).unwrap().into();
+            }
+            let [first, second] = [(); 2].map(|()| source(random, depth - 1));
+            let count = random.choice(["", "", "", "*", "+?", "?", "{2}", "{1,2}"]).unwrap();
+            format!("({first}{}{second}){count}", random.choice(["", "", "|"]).unwrap())
+        }
+        let mut random = fastrand::Rng::with_seed(1);
+        for case in 0..300 {
+            let source = source(&mut random, 1 + case % 3);
+            let patterns = ["^X$", "(?=^X$)", "(?<=^X$)"].map(|it| compiled(&it.replace('X', &source)));
+            for length in 0..20 {
+                let text = String::from_iter((0..length % 5).filter_map(|_| random.choice(['a', 'b', 'é'])));
+                let verdicts = patterns.each_ref().map(|it| it.verdict(&text).unwrap());
+                assert_eq!(verdicts, [verdicts[0]; 3], "{source} {text}");
+            }
+        }
+    }
+
     #[test]
     fn hyphens_and_punctuation_mean_what_the_serializers_take_them_for() {
         for (class, inside, outside) in [
@@ -181,20 +327,19 @@ mod tests {
             (r"\p{Punct}", "$+!", "a"),
             (r"[a\p{Punct}]", "a<", "b"),
         ] {
-            let pattern = Pattern::new(&format!("^{class}$"), true).unwrap();
+            let pattern = compiled(&format!("^{class}$"));
             for char in inside.chars().chain(outside.chars()) {
-                assert_eq!(pattern.matches(&char.to_string()), Some(inside.contains(char)), "{class} {char}");
+                assert_eq!(pattern.verdict(&char.to_string()), Some(inside.contains(char)), "{class} {char}");
             }
         }
     }
 
     #[test]
     fn large_classes_that_ignore_case_are_counted_and_limited() {
-        let pattern =
-            |class: &str, count| Pattern::new(&format!("(?i){}", class.repeat(count)), true).unwrap();
-        assert_eq!(pattern("[a-é]", 257).matches("a"), None);
-        assert_eq!(pattern("[a-z]", 257).matches("a"), Some(false));
+        let pattern = |class: &str, count| compiled(&format!("(?i){}", class.repeat(count)));
+        assert_eq!(pattern("[a-é]", 257).verdict("a"), None);
+        assert_eq!(pattern("[a-z]", 257).verdict("a"), Some(false));
         let few = pattern("[a-é]", 3);
-        assert!(few.effort > 3 * FOLDED_CLASS_BYTES && few.matches("AÉb") == Some(true));
+        assert!(few.effort > 3 * FOLDED_CLASS_BYTES && few.verdict("AÉb") == Some(true));
     }
 }

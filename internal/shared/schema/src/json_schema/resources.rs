@@ -6,23 +6,16 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use url::Url;
 
+use super::draft::{Draft, subschemas};
+
 /// The base of relative names.
 const BASE: &str = "registry://schemas/";
 /// Each `$id` repeats the address of its parent, which multiplies the memory used.
 const ADDRESS_BYTES_MAX: usize = 2048;
 const ADDRESSES_BYTES_MAX: usize = 4 << 20;
-/// The keywords whose value maps names to schemas.
-const MAPS: [&str; 6] =
-    ["properties", "patternProperties", "definitions", "$defs", "dependencies", "dependentSchemas"];
 
-#[derive(Clone, Copy, PartialEq, PartialOrd)]
-pub(super) enum Draft {
-    V4,
-    V6,
-    V7,
-    V2019,
-    V2020,
-}
+/// Stands for all meta-schemas. Validators have them built in, so authors give no reference. We do not check such values.
+pub(super) static META_SCHEMA: Value = Value::Bool(true);
 
 /// A schema, and the index of the resource that contains it.
 pub(super) type Located<'a> = (&'a Value, usize);
@@ -47,11 +40,14 @@ struct Resource<'a> {
 
 impl<'a> Resources<'a> {
     /// The first document is the schema, and the others are its references with their names.
-    pub fn index(documents: &'a [(&'a str, Value)]) -> Result<Self, String> {
+    pub fn index(documents: &'a [(&'a str, Value)], infers_drafts: bool) -> Result<Self, String> {
         let mut this = Self::default();
         let base = Url::parse(BASE).map_err(|error| error.to_string())?;
         for (name, root) in documents {
-            let draft = draft(root).or(this.all.first().map(|it| it.draft)).unwrap_or(Draft::V7);
+            let draft = Draft::declared(root)
+                .or_else(|| Draft::implied(root).filter(|_| infers_drafts))
+                .or(this.all.first().map(|it| it.draft))
+                .unwrap_or(Draft::V7);
             let resource = this.add(Resource {
                 root,
                 address: base.join(name).unwrap_or_else(|_| base.clone()),
@@ -82,12 +78,11 @@ impl<'a> Resources<'a> {
             by_address().or_else(by_name).or_else(|| self.by_name.get(reference))
         };
         let Some(&resource) = found else {
-            // Validators have the meta-schemas built in, so authors give no reference. We do not check such values.
             return name
                 .split_once("://")?
                 .1
                 .starts_with("json-schema.org/draft")
-                .then_some((&Value::Bool(true), from));
+                .then_some((&META_SCHEMA, from));
         };
         let mut at = self.locate(self.all[resource].root, resource);
         let fragment = percent_decode_str(fragment).decode_utf8().ok()?;
@@ -118,7 +113,7 @@ impl<'a> Resources<'a> {
             Value::Object(object) => object,
             _ => return Ok(()),
         };
-        let draft = draft(value).unwrap_or(self.draft(resource));
+        let draft = Draft::declared(value).unwrap_or(self.draft(resource));
         let is_ignored =
             draft < Draft::V2019 && object.contains_key("$ref") && !ptr::eq(value, self.all[resource].root);
         let id = value[if draft == Draft::V4 { "id" } else { "$id" }]
@@ -136,27 +131,6 @@ impl<'a> Resources<'a> {
         for anchor in [Some(fragment), value["$anchor"].as_str(), dynamic].into_iter().flatten() {
             self.anchors.entry((resource, anchor.into())).or_insert(value);
         }
-        for (keyword, child) in object {
-            match (keyword.as_str(), child) {
-                ("const" | "enum" | "default" | "examples", _) => {}
-                (keyword, Value::Object(map)) if MAPS.contains(&keyword) => {
-                    map.values().try_for_each(|it| self.walk(it, resource))?
-                }
-                _ => self.walk(child, resource)?,
-            }
-        }
-        Ok(())
+        subschemas(object).try_for_each(|it| self.walk(it, resource))
     }
-}
-
-fn draft(schema: &Value) -> Option<Draft> {
-    let address = schema["$schema"].as_str()?;
-    let names = [
-        ("draft-04", Draft::V4),
-        ("draft-06", Draft::V6),
-        ("draft-07", Draft::V7),
-        ("2019-09", Draft::V2019),
-        ("2020-12", Draft::V2020),
-    ];
-    names.into_iter().find(|it| address.contains(it.0)).map(|it| it.1)
 }

@@ -19,9 +19,15 @@ const SKIPS_PER_STEP: u64 = 8;
 /// Protects the stack. Each `$ref` and each `anyOf` is a level.
 const DEPTH_MAX: usize = 400;
 
-pub(super) fn record(graph: &Graph, value: &Instance<'_>, bytes: usize) -> Result<(), String> {
+pub(super) fn record(
+    graph: &Graph,
+    value: &Instance<'_>,
+    bytes: usize,
+    checks_formats: bool,
+) -> Result<(), String> {
     let steps = (STEPS_MIN + STEPS_PER_UNIT * (bytes + graph.nodes.len()) as u64).min(STEPS_MAX);
-    let mut validator = Validator { graph, steps, resources: Vec::new(), skipped_patterns: 0 };
+    let mut validator =
+        Validator { graph, checks_formats, steps, resources: Vec::new(), skipped_patterns: 0 };
     validator.check(graph.root, value).map(drop).map_err(|it| it.to_string())
 }
 
@@ -31,6 +37,7 @@ type Checked<T = ()> = Result<T, Mismatch>;
 
 struct Validator<'a> {
     graph: &'a Graph,
+    checks_formats: bool,
     /// The steps left. Zero means that a limit was hit, and then no alternative is tried.
     steps: u64,
     /// The resource of each node on the way to the current one.
@@ -48,6 +55,7 @@ impl Validator<'_> {
         self.spend(1)?;
         let (node, mut evaluated) = (&self.graph.nodes[id], Evaluated::new());
         self.own_value(node, value)?;
+        self.format(id, value)?;
         self.resources.push(node.resource);
         let result = self.combinations(node, value, &mut evaluated).and_then(|()| match value {
             Instance::Array(items) => self.array(node, items, &mut evaluated),
@@ -123,6 +131,17 @@ impl Validator<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    fn format(&mut self, id: Id, value: &Instance<'_>) -> Checked {
+        if self.checks_formats
+            && let Instance::String(text) = value
+            && let Some(&format) = self.graph.formats.get(&id)
+        {
+            self.spend(1 + text.len() as u64 / 4)?;
+            return demand((!(format.allows)(text)).then(|| format!("the format {}", format.name)));
+        }
+        Ok(())
     }
 
     /// The keywords that apply other schemas to the same value.
@@ -276,9 +295,8 @@ impl Validator<'_> {
     }
 
     fn matches(&mut self, pattern: usize, text: &str) -> Checked<Option<bool>> {
-        let pattern = &self.graph.patterns[pattern];
-        self.spend(pattern.steps(text))?;
-        let matches = pattern.matches(text);
+        let (matches, steps) = self.graph.patterns[pattern].matches(text, self.steps);
+        self.spend(steps)?;
         self.skipped_patterns += u64::from(matches.is_none());
         Ok(matches)
     }

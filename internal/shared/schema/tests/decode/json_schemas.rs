@@ -84,6 +84,7 @@ fn each_keyword_validates_and_may_be_dropped_but_not_added() {
         ("'multipleOf':0.01", "19.99", "0.015", "multiple"),
         ("'maxLength':1", "'é'", "'ab'", "at most 1"),
         (r"'pattern':'^[\\w-.]+$'", "'a-1.'", "'é'", "pattern"),
+        ("'pattern':'^(?!a)'", "'ba'", "'ab'", "pattern"),
         ("'uniqueItems':true", "[1,2]", "[1,1.0]", "[1]: it repeats"),
         ("'minItems':1", "[1]", "[]", "at least 1"),
         ("'prefixItems':[{}],'items':false", "[1]", "[1,2]", "[1]"),
@@ -120,14 +121,124 @@ fn drafts_differ() {
 }
 
 #[test]
-fn a_look_ahead_registers_and_refuses_nothing() {
+fn keywords_reveal_the_draft() {
+    let pair =
+        |of| parse(&format!("'properties':{{'a':{{'prefixItems':[{{'type':'{of}'}}],'items':false}}}}"));
+    assert_eq!(validate(&pair("number"), "{'a':[1]}"), Ok(()));
+    refused(validate(&pair("string"), "{'a':[1]}"), "a[0]: expected string");
+    check_change(&pair("number"), &pair("string"), "$.a[0]");
+    for (keywords, is_recent) in [
+        ("'$defs':{}", true),
+        ("'allOf':[{'dependentRequired':{}}]", true),
+        ("'$recursiveAnchor':true", true),
+        ("'properties':{'prefixItems':{}},'default':{'$defs':1}", false),
+        ("'$schema':'http://json-schema.org/draft-07/schema#','$defs':{}", false),
+    ] {
+        let schema = parse(&format!("'$ref':'#/a','a':{{}},'maximum':0,{keywords}"));
+        assert_eq!(validate(&schema, "1").is_err(), is_recent, "{keywords}");
+        assert_eq!(schema.check_new(), Ok(()));
+    }
+    let import = Import { name: "a".into(), text: pair("string").text().into() };
+    refused(validate(&try_parse("'$ref':'a'", &[import]).unwrap(), "{'a':[1]}"), "expected string");
+}
+
+#[test]
+fn a_stored_schema_that_is_valid_only_as_draft_7_still_works() {
+    let schema = parse("'prefixItems':1,'type':'array'");
+    refused(schema.check_new(), "expected an array");
+    refused(validate(&schema, "1"), "expected array");
+}
+
+#[test]
+fn an_unchecked_pattern_refuses_nothing() {
     for keywords in [
-        "'pattern':'(?=a)'",
-        "'not':{'pattern':'(?=b)'}",
-        "'oneOf':[{'pattern':'(?=a)'},{'pattern':'(?=b)'}]",
+        "'pattern':'(?>b)'",
+        "'not':{'pattern':'(?>a)'}",
+        "'oneOf':[{'pattern':'(?>a)'},{'pattern':'(?>b)'}]",
     ] {
         assert_eq!(validate(&parse(keywords), "'a'"), Ok(()));
     }
+}
+
+#[test]
+fn backtracking_shares_the_steps_of_a_record() {
+    let text = |length| format!("'{}'", "a".repeat(length));
+    assert_eq!(validate(&parse("'pattern':'^((?!b).)*$'"), &text(1 << 20)), Ok(()));
+    refused(validate(&parse("'pattern':'^((?=.*$).)*$'"), &text(2000)), "too many steps");
+    let exponential = parse("'items':{'not':{'pattern':'^(?=a)(a+)+b'}}");
+    let list = |count| format!("[{}]", vec![text(12); count].join(","));
+    assert_eq!(validate(&exponential, &list(1)), Ok(()));
+    refused(validate(&exponential, &list(100)), "too many steps");
+    let names =
+        parse(&format!("'patternProperties':{{'^(?=a)(a+)+b':{{}}}},'properties':{{{}:{{}}}}", text(50)));
+    assert_eq!(names.differences(&names, Direction::Backward, &mut Steps::default()), Err(TooCostly));
+}
+
+#[test]
+fn formats_are_checked_on_request_and_a_new_one_is_a_risk() {
+    let [dates, ids] = ["date", "uuid"].map(|it| parse(&format!("'items':{{'format':'{it}'}}")));
+    assert_eq!(validate(&dates, "['free']"), Ok(()));
+    refused(dates.validate_with_formats(br#"["2024-02-29",1,"free"]"#), "[2]: expected the format date");
+    check_change(&dates, &ids, "");
+    let risks = |old| ids.risks(old, &mut Steps::default()).unwrap();
+    assert!(risks(&dates)[0].to_string().starts_with("$[]: only the new schema demands the format uuid"));
+    assert_eq!(risks(&ids), []);
+}
+
+#[test]
+fn warnings_name_the_unchecked_keywords() {
+    for (keywords, expected) in [
+        ("'properties':{'a':{'pattern':'(?>a)'}}", "#/properties/a: the pattern (?>a) is not checked"),
+        ("'patternProperties':{'(a{999}){999}':{}}", "it is too large"),
+        ("'anyOf':[{'format':'date'},{'format':'uuid'}]", "#/anyOf/1 and 1 more: format is checked only"),
+        ("'format':'colour'", "the format colour is never"),
+        ("'contentEncoding':'base64'", "contentEncoding is never"),
+        ("'nullable':true", "nullable has no effect"),
+        ("'$schema':'urn:mine','$defs':{}", "the rules of 2020-12"),
+        ("'$schema':'http://json-schema.org/draft-07/schema#','prefixItems':[]", "draft-07 lacks it"),
+        ("'$ref':'#/a','a':{},'title':'t','minimum':1", "minimum is not checked beside $ref"),
+        ("'$ref':'http://json-schema.org/draft-07/schema#'", "meta-schema"),
+    ] {
+        let warnings = parse(keywords).warnings();
+        assert!(warnings.len() == 1 && warnings[0].contains(expected), "{warnings:?}");
+    }
+    assert!(newest("'title':'t','pattern':'(?=a)','properties':{'format':{}}").warnings().is_empty());
+}
+
+#[test]
+fn the_lenient_policy_lets_properties_come_and_go_but_not_change() {
+    let (text, number) = ("'properties':{'a':{'type':'string'}}", "'properties':{'a':{'type':'number'}}");
+    let (open, closed) = ("'title':'t'", "'additionalProperties':false");
+    let (texts, numbers) =
+        ("'additionalProperties':{'type':'string'}", "'additionalProperties':{'type':'number'}");
+    let passes = |shape: &str, old: &str, new: &str| {
+        let [old, new] = [old, new].map(|it| parse(&shape.replace('X', it)));
+        let found = new.lenient_differences(&old, Direction::Backward, &mut Steps::default()).unwrap();
+        check_change(&old, &new, "$");
+        found.is_empty()
+    };
+    for shape in [
+        "X",
+        "'items':{'$ref':'#/a'},'a':{X}",
+        "'allOf':[{'type':'object'},{X}]",
+        "'anyOf':[{'type':'null'},{'$ref':'#/a'}],'a':{'type':'object',X}",
+        "'oneOf':[{'required':['b'],X},{'required':['c'],'properties':{'a':{}}}]",
+    ] {
+        for (old, new, expected) in [
+            (open, text, true),
+            (open, closed, true),
+            (open, numbers, true),
+            (text, closed, true),
+            (text, number, false),
+            (text, numbers, false),
+            (texts, number, false),
+            (texts, numbers, false),
+            (open, &format!("{text},'allOf':[{{'required':['a']}}]"), false),
+        ] {
+            assert_eq!(passes(shape, old, new), expected, "{shape}: {old} to {new}");
+        }
+    }
+    assert!(!passes("'not':{X}", text, open));
 }
 
 #[test]

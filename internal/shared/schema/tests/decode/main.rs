@@ -6,6 +6,7 @@ mod avro_schemas;
 mod avro_values;
 mod corpus;
 mod json;
+mod json_round_trip;
 mod json_schemas;
 mod mock;
 mod mutation;

@@ -1,0 +1,360 @@
+//! Matches patterns with look-around or back-references. It counts every instruction, because backtracking can take exponential time.
+//!
+//! The parser knows neither construct. Each arrives as a capture group, and a list of [`Group`]s gives its meaning.
+
+use std::{collections::HashMap, ptr};
+
+use regex_automata::util::look::LookMatcher;
+use regex_syntax::hir::{Capture, Class, ClassUnicode, Hir, HirKind, Look, Repetition};
+
+/// A counted repetition is written out. Each part of the pattern then counts once for each copy.
+const PARTS_MAX: usize = 100_000;
+/// These take 16 MiB. A repetition needs about one for each character that it matches.
+const UNDOS_MAX: usize = 2 << 20;
+const INSTRUCTIONS_PER_STEP: u64 = 8;
+const UNSET: u32 = u32::MAX;
+
+pub(super) enum Group<'a> {
+    /// A group of the author, with its name if it has one.
+    Capture(Option<&'a str>),
+    Around {
+        is_behind: bool,
+        is_negated: bool,
+    },
+    /// A back-reference by name or by number.
+    Reference(&'a str),
+}
+
+#[derive(Default)]
+pub(super) struct Program {
+    instructions: Vec<Instruction>,
+    classes: Vec<ClassUnicode>,
+    /// A slot holds a position in the text: an end of a group, or the start of an iteration.
+    slots: u16,
+}
+
+#[derive(Clone, Copy)]
+enum Instruction {
+    Char(char),
+    Class(u16),
+    Look(Look),
+    /// Tries the first target, and after a failure the second.
+    Fork(u16, u16),
+    Jump(u16),
+    Save(u16),
+    /// Fails if the position is still the one in this slot.
+    Progress(u16),
+    /// Matches the text between the positions in this slot and in the next.
+    Reference(u16),
+    /// Its own program follows, up to `end`.
+    Around {
+        is_behind: bool,
+        is_negated: bool,
+        end: u16,
+    },
+    Match,
+}
+
+impl Program {
+    /// `None` if the program is too large or needs a feature that we lack. Either way, it takes its effort from `bytes_left`.
+    pub fn new(pattern: &Hir, groups: &[Group<'_>], bytes_left: &mut usize) -> Option<Self> {
+        let captures = Vec::from_iter(groups.iter().enumerate().filter_map(|(index, it)| match it {
+            Group::Capture(name) => Some((index, *name)),
+            _ => None,
+        }));
+        let (mut program, mut slots) = (Self::default(), HashMap::new());
+        for (index, group) in groups.iter().enumerate() {
+            if let Group::Reference(name) = group {
+                let (target, _) = match name.parse::<usize>() {
+                    Ok(number) => captures.get(number.checked_sub(1)?)?,
+                    Err(_) => captures.iter().find(|it| it.1 == Some(name))?,
+                };
+                let slot = *slots.entry(*target).or_insert(program.take_slots(2)?);
+                slots.insert(index, slot);
+            }
+        }
+        let mut compiler = Compiler { program, groups, slots, classes: HashMap::new(), parts: 0 };
+        let outcome = compiler.part(pattern, false).and_then(|()| compiler.push(Instruction::Match));
+        *bytes_left = bytes_left.saturating_sub(compiler.parts + compiler.program.memory());
+        compiler.program.instructions.shrink_to_fit();
+        outcome.map(|()| compiler.program)
+    }
+
+    /// Returns whether the text contains a match, and the steps taken. `None` if the steps or the memory do not suffice.
+    pub fn search(&self, text: &str, steps_max: u64) -> Option<(bool, u64)> {
+        u32::try_from(text.len()).ok()?;
+        let allowance = steps_max.saturating_mul(INSTRUCTIONS_PER_STEP);
+        let slots = vec![UNSET; self.slots.into()];
+        let mut search = Search { program: self, text, slots, undos: Vec::new(), allowance };
+        search.spend(search.slots.len() / 8)?;
+        let last =
+            if matches!(self.instructions[0], Instruction::Look(Look::Start)) { 0 } else { text.len() };
+        let mut outcomes =
+            (0..=last).filter(|&at| text.is_char_boundary(at)).map(|at| search.run(0, at, false));
+        let is_match = outcomes.find(|it| *it != Some(false)).unwrap_or(Some(false))?;
+        Some((is_match, (allowance - search.allowance).div_ceil(INSTRUCTIONS_PER_STEP)))
+    }
+
+    pub fn memory(&self) -> usize {
+        let classes: usize = self.classes.iter().map(|it| 64 + size_of_val(it.ranges())).sum();
+        size_of_val(&self.instructions[..]) + classes
+    }
+
+    fn take_slots(&mut self, count: u16) -> Option<u16> {
+        self.slots = self.slots.checked_add(count)?;
+        Some(self.slots - count)
+    }
+}
+
+struct Compiler<'a> {
+    program: Program,
+    groups: &'a [Group<'a>],
+    /// By the index of a back-reference, or of a group that one refers to.
+    slots: HashMap<usize, u16>,
+    classes: HashMap<*const Hir, u16>,
+    parts: usize,
+}
+
+impl Compiler<'_> {
+    /// A look-behind reads the text backward, so its parts come in reverse order.
+    fn part(&mut self, part: &Hir, is_backward: bool) -> Option<()> {
+        self.parts += 1;
+        match part.kind() {
+            _ if self.parts > PARTS_MAX => None,
+            HirKind::Empty => Some(()),
+            HirKind::Literal(literal) => in_order(str::from_utf8(&literal.0).ok()?.chars(), is_backward)
+                .try_for_each(|it| self.push(Instruction::Char(it))),
+            HirKind::Class(class) => {
+                let next = u16::try_from(self.program.classes.len()).ok()?;
+                let index = *self.classes.entry(ptr::from_ref(part)).or_insert(next);
+                if index == next {
+                    self.program.classes.push(match class {
+                        Class::Unicode(it) => it.clone(),
+                        Class::Bytes(it) => it.to_unicode_class()?,
+                    });
+                }
+                self.push(Instruction::Class(index))
+            }
+            HirKind::Look(look) => holds(*look, "", 0).and_then(|_| self.push(Instruction::Look(*look))),
+            HirKind::Concat(parts) => {
+                in_order(parts.iter(), is_backward).try_for_each(|it| self.part(it, is_backward))
+            }
+            HirKind::Alternation(parts) => self.alternation(parts, is_backward),
+            HirKind::Repetition(it) => self.repetition(it, is_backward),
+            HirKind::Capture(it) => self.group(it, is_backward),
+        }
+    }
+
+    fn alternation(&mut self, parts: &[Hir], is_backward: bool) -> Option<()> {
+        let ((last, others), mut jumps) = (parts.split_last()?, Vec::new());
+        for part in others {
+            let fork = self.reserve()?;
+            self.part(part, is_backward)?;
+            jumps.push(self.reserve()?);
+            self.set(fork, Instruction::Fork(fork + 1, self.end()));
+        }
+        self.part(last, is_backward)?;
+        jumps.into_iter().for_each(|at| self.set(at, Instruction::Jump(self.end())));
+        Some(())
+    }
+
+    fn repetition(
+        &mut self,
+        Repetition { min, max, greedy, sub }: &Repetition,
+        is_backward: bool,
+    ) -> Option<()> {
+        (0..*min).try_for_each(|_| self.part(sub, is_backward))?;
+        let slot =
+            if max.is_none() && self.may_be_empty(sub) { Some(self.program.take_slots(1)?) } else { None };
+        let mut forks = Vec::new();
+        for _ in 0..max.map_or(1, |max| max - min) {
+            forks.push(self.reserve()?);
+            self.push_if(slot.map(Instruction::Save))?;
+            self.part(sub, is_backward)?;
+            self.push_if(slot.map(Instruction::Progress))?;
+            self.push_if(max.is_none().then_some(Instruction::Jump(forks[0])))?;
+        }
+        for at in forks {
+            let (first, second) = if *greedy { (at + 1, self.end()) } else { (self.end(), at + 1) };
+            self.set(at, Instruction::Fork(first, second));
+        }
+        Some(())
+    }
+
+    fn group(&mut self, Capture { index, sub, .. }: &Capture, is_backward: bool) -> Option<()> {
+        let index = *index as usize - 1;
+        let slot = self.slots.get(&index).copied();
+        match *self.groups.get(index)? {
+            Group::Capture(_) => {
+                self.push_if(slot.map(|it| Instruction::Save(it + u16::from(is_backward))))?;
+                self.part(sub, is_backward)?;
+                self.push_if(slot.map(|it| Instruction::Save(it + u16::from(!is_backward))))
+            }
+            Group::Around { is_behind, is_negated } => {
+                let start = self.reserve()?;
+                self.part(sub, is_behind)?;
+                self.push(Instruction::Match)?;
+                self.set(start, Instruction::Around { is_behind, is_negated, end: self.end() });
+                Some(())
+            }
+            Group::Reference(_) => self.push(Instruction::Reference(slot?)),
+        }
+    }
+
+    fn may_be_empty(&self, part: &Hir) -> bool {
+        match part.kind() {
+            HirKind::Literal(_) | HirKind::Class(_) => false,
+            HirKind::Repetition(it) if it.min == 0 => true,
+            HirKind::Capture(it)
+                if !matches!(self.groups.get(it.index as usize - 1), Some(Group::Capture(_))) =>
+            {
+                true
+            }
+            HirKind::Alternation(parts) => parts.iter().any(|it| self.may_be_empty(it)),
+            other => other.subs().iter().all(|it| self.may_be_empty(it)),
+        }
+    }
+
+    fn end(&self) -> u16 {
+        self.program.instructions.len() as u16
+    }
+
+    fn push(&mut self, instruction: Instruction) -> Option<()> {
+        (self.end() < u16::MAX).then(|| self.program.instructions.push(instruction))
+    }
+
+    fn push_if(&mut self, instruction: Option<Instruction>) -> Option<()> {
+        instruction.map_or(Some(()), |it| self.push(it))
+    }
+
+    /// Leaves room for an instruction whose target is not known yet.
+    fn reserve(&mut self) -> Option<u16> {
+        self.push(Instruction::Match).map(|()| self.end() - 1)
+    }
+
+    fn set(&mut self, at: u16, instruction: Instruction) {
+        self.program.instructions[usize::from(at)] = instruction;
+    }
+}
+
+struct Search<'a> {
+    program: &'a Program,
+    text: &'a str,
+    slots: Vec<u32>,
+    undos: Vec<Undo>,
+    /// The instructions left.
+    allowance: u64,
+}
+
+/// An action after a failure.
+enum Undo {
+    Resume { next: u16, at: u32 },
+    Restore { slot: u16, at: u32 },
+}
+
+impl Search<'_> {
+    /// Only a look-around recurses, and the parser limits their nesting.
+    fn run(&mut self, mut next: u16, mut at: usize, is_backward: bool) -> Option<bool> {
+        let (base, text) = (self.undos.len(), self.text);
+        loop {
+            self.spend(1)?;
+            let instruction = self.program.instructions[usize::from(next)];
+            next += 1;
+            let char =
+                || if is_backward { text[..at].chars().next_back() } else { text[at..].chars().next() };
+            let matched_bytes = match instruction {
+                Instruction::Char(expected) => char().filter(|&it| it == expected).map(char::len_utf8),
+                Instruction::Class(index) => char()
+                    .filter(|&it| contains(&self.program.classes[usize::from(index)], it))
+                    .map(char::len_utf8),
+                Instruction::Look(look) => holds(look, text, at)?.then_some(0),
+                Instruction::Fork(first, second) => {
+                    self.remember(Undo::Resume { next: second, at: at as u32 })?;
+                    next = first;
+                    continue;
+                }
+                Instruction::Jump(target) => {
+                    next = target;
+                    continue;
+                }
+                Instruction::Save(slot) => {
+                    self.remember(Undo::Restore { slot, at: self.slots[usize::from(slot)] })?;
+                    self.slots[usize::from(slot)] = at as u32;
+                    continue;
+                }
+                Instruction::Progress(slot) => (self.position(slot) != at).then_some(0),
+                Instruction::Reference(slot) => {
+                    // In ECMAScript, a group that has not matched is empty.
+                    let group = text.get(self.position(slot)..self.position(slot + 1)).unwrap_or_default();
+                    self.spend(group.len() / 32)?;
+                    let is_equal =
+                        if is_backward { text[..at].ends_with(group) } else { text[at..].starts_with(group) };
+                    is_equal.then_some(group.len())
+                }
+                Instruction::Around { is_behind, is_negated, end } => {
+                    let is_match = self.run(next, at, is_behind)?;
+                    next = end;
+                    (is_match != is_negated).then_some(0)
+                }
+                Instruction::Match => {
+                    // A later failure does not return into a look-around, but it restores the slots.
+                    self.spend((self.undos.len() - base) / 4)?;
+                    self.undos.extract_if(base.., |it| matches!(it, Undo::Resume { .. })).for_each(drop);
+                    return Some(true);
+                }
+            };
+            match matched_bytes {
+                Some(bytes) => at = if is_backward { at - bytes } else { at + bytes },
+                None if let Some(alternative) = self.backtrack(base) => (next, at) = alternative,
+                None => return Some(false),
+            }
+        }
+    }
+
+    /// Returns the instruction and the position of the latest alternative above `base`.
+    fn backtrack(&mut self, base: usize) -> Option<(u16, usize)> {
+        while self.undos.len() > base {
+            match self.undos.pop()? {
+                Undo::Resume { next, at } => return Some((next, at as usize)),
+                Undo::Restore { slot, at } => self.slots[usize::from(slot)] = at,
+            }
+        }
+        None
+    }
+
+    fn position(&self, slot: u16) -> usize {
+        self.slots[usize::from(slot)] as usize
+    }
+
+    fn remember(&mut self, undo: Undo) -> Option<()> {
+        (self.undos.len() < UNDOS_MAX).then(|| self.undos.push(undo))
+    }
+
+    fn spend(&mut self, instructions: usize) -> Option<()> {
+        self.allowance = self.allowance.checked_sub(instructions as u64)?;
+        Some(())
+    }
+}
+
+fn in_order<T>(mut items: impl DoubleEndedIterator<Item = T>, is_backward: bool) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || if is_backward { items.next_back() } else { items.next() })
+}
+
+fn contains(class: &ClassUnicode, char: char) -> bool {
+    let ranges = class.ranges();
+    ranges.get(ranges.partition_point(|it| it.end() < char)).is_some_and(|it| it.start() <= char)
+}
+
+/// `None` for an assertion that ECMAScript lacks.
+fn holds(look: Look, text: &str, at: usize) -> Option<bool> {
+    let (matcher, text) = (LookMatcher::new(), text.as_bytes());
+    Some(match look {
+        Look::Start => at == 0,
+        Look::End => at == text.len(),
+        Look::StartLF => matcher.is_start_lf(text, at),
+        Look::EndLF => matcher.is_end_lf(text, at),
+        Look::WordAscii => matcher.is_word_ascii(text, at),
+        Look::WordAsciiNegate => matcher.is_word_ascii_negate(text, at),
+        _ => return None,
+    })
+}
