@@ -45,7 +45,7 @@ function Page({ parts: [section, ...parts], query, broker }) {
     case "":
       return h(OverviewPage, { broker });
     case "topics":
-      return name ? h(TopicPage, { name, tab, query }) : h(TopicsPage, { broker });
+      return name ? h(TopicPage, { name, tab, query, broker }) : h(TopicsPage, { broker });
     case "groups":
       return name ? h(GroupPage, { id: name }) : h(GroupsPage, {});
     case "schemas":

@@ -209,6 +209,19 @@ impl Definition {
         in_its_format!(self.encode(without_mark(json), message))
     }
 
+    /// The same, but Avro's defaults cannot grow the payload beyond `bytes_max`. The other formats add none.
+    pub(crate) fn encode_within(
+        &self,
+        json: &str,
+        message: Option<&str>,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, String> {
+        match &self.0 {
+            Parsed::Avro(it) => it.encode_within(without_mark(json), bytes_max),
+            Parsed::Protobuf(_) | Parsed::Json(_) => self.encode(json, message),
+        }
+    }
+
     /// An estimate of its bytes on the heap.
     pub fn memory(&self) -> usize {
         in_its_format!(self.memory())

@@ -22,6 +22,7 @@
 //! Modules:
 //! - `avro`, `protobuf` and `json_schema` each parse, compare and decode one format.
 //! - `references` walks the references of a schema, and `framing` finds the schema's id in a record.
+//! - `writer` turns a user's JSON into a key or value.
 //! - `http` fetches schemas from another registry.
 
 mod avro;
@@ -42,6 +43,7 @@ mod readable;
 mod references;
 mod shared;
 mod sources;
+mod writer;
 
 use std::fmt;
 
@@ -54,6 +56,7 @@ pub use framing::{Framed, Part, SchemaName, with_id};
 pub use http::{Http, Options, path_segment};
 pub use references::{Reference, ReferenceWalk};
 pub use shared::{Decoded, SharedRegistry};
+pub use writer::Writer;
 
 use crate::{cache::Cache, fetched::Schema, http::now};
 

@@ -1,5 +1,6 @@
 //! The JSON API of topics, records, groups and settings.
 
+mod encoding;
 mod groups;
 mod limits;
 mod permissions;

@@ -1,25 +1,30 @@
 // Sends a message. With a partition and an offset in the URL, the form starts as a copy of that message.
 
-import { call, path, readMessage } from "../lib/api.js";
+import { call, path, readMessage, sentence } from "../lib/api.js";
 import { bytesOf, hex, hexToBase64, readable } from "../lib/data.js";
 import { refresh } from "../lib/poll.js";
 import { html, useLayoutEffect, useState } from "../lib/preact.js";
 import { select, useAction, useFields } from "../widgets/form.js";
 import { problem } from "../widgets/page.js";
 
-/** @typedef {{format: string, text: string}} Draft A key or value in the form. */
+/** @typedef {{subject?: string, version?: string, message?: string}} SchemaChoice */
+/** @typedef {{format: string, text: string} & SchemaChoice} Draft A key or value in the form. */
 /** @typedef {Draft & {name: string}} HeaderDraft */
 /** @typedef {{partition: number, offset: number}} Place */
 
 const BLANK = { format: "text", text: "" };
 const FORMATS = { text: "Text", hex: "Hex" };
+const PART_FORMATS = { ...FORMATS, schema: "JSON with a schema" };
 const UNCOMMITTED = "The original may belong to an open or aborted transaction. All consumers will see the copy.";
 
-/** @param {{topic: Topic, query: import("../lib/route.js").RouteQuery}} props */
-export function ProduceTab({ topic, query }) {
+/**
+ * The parts in `encoded` start as JSON with a schema.
+ * @param {{topic: Topic, query: import("../lib/route.js").RouteQuery, encoded: string[]}} props
+ */
+export function ProduceTab({ topic, query, encoded }) {
   const { values, bind } = useFields({ partition: query.partition ?? "" });
-  const [key, setKey] = useState(BLANK);
-  const [value, setValue] = useState(BLANK);
+  const [key, setKey] = useDraft(encoded.includes("key"));
+  const [value, setValue] = useDraft(encoded.includes("value"));
   const [headers, setHeaders] = useState(/** @type {HeaderDraft[]} */ ([]));
   const [sent, setSent] = useState(/** @type {Place | null} */ (null));
 
@@ -39,7 +44,7 @@ export function ProduceTab({ topic, query }) {
     setSent(null);
     const record = {
       partition: values.partition ? Number(values.partition) : undefined,
-      key: key.format === "text" && !key.text ? null : encode(key),
+      key: key.format !== "hex" && !key.text ? null : encode(key),
       value: encode(value),
       headers: headers.map((it) => ({ name: it.name, value: encode(it) })),
     };
@@ -75,13 +80,15 @@ export function ProduceTab({ topic, query }) {
         <label class="grow">
           Key<input placeholder=${topic.compacted ? "Required" : "Optional"} ...${bindKey("text")} />
         </label>
-        ${select("Key as", bindKey("format"), FORMATS)}
-        ${select("Value as", bindValue("format"), { ...FORMATS, null: "Tombstone" })}
+        ${select("Key as", bindKey("format"), PART_FORMATS)}
+        ${select("Value as", bindValue("format"), { ...PART_FORMATS, null: "Tombstone" })}
         <label>
           Partition
           <input type="number" min="0" max=${topic.partitions - 1} placeholder="Auto" ...${bind("partition")} />
         </label>
       </div>
+      ${key.format === "schema" && schemaRow("Key", topic, bindKey)}
+      ${value.format === "schema" && schemaRow("Value", topic, bindValue)}
       <label>Value<textarea rows="8" ...${bindValue("text")} /></label>
       ${value.format === "null" && html`<small>A tombstone has no value. Compaction then removes its key.</small>`}
       ${headers.map(headerRow)}
@@ -90,9 +97,31 @@ export function ProduceTab({ topic, query }) {
         <button type="button" onClick=${() => setHeaders([...headers, { name: "", ...BLANK }])}>Add header</button>
         <div role="status">${sent && receipt(topic, sent)}</div>
       </div>
-      ${problem(send.error)}
+      ${problem(sentence(send.error.replace("records[0]: ", "")))}
     </form>`;
 }
+
+/**
+ * A key or value. Its format follows the registry until the user edits it.
+ * @param {boolean} hasSchema
+ * @returns {[Draft, (draft: Draft) => void]}
+ */
+function useDraft(hasSchema) {
+  const [draft, setDraft] = useState(/** @type {Draft | null} */ (null));
+  return [draft ?? (hasSchema ? { ...BLANK, format: "schema" } : BLANK), setDraft];
+}
+
+/**
+ * @param {string} part
+ * @param {Topic} topic
+ * @param {(field: keyof SchemaChoice) => object} bound
+ */
+const schemaRow = (part, { name }, bound) => html`
+  <div class="row fields">
+    <label class="grow">${`${part} subject`}<input placeholder="${name}-${part.toLowerCase()}" ...${bound("subject")} /></label>
+    <label>${`${part} version`}<input type="number" min="1" placeholder="Latest" ...${bound("version")} /></label>
+    <label>${`${part} message`}<input placeholder="The first, in Protobuf" ...${bound("message")} /></label>
+  </div>`;
 
 /**
  * @param {Topic} topic
@@ -109,7 +138,7 @@ const receipt = ({ name }, { partition, offset }) => html`
  * @param {(draft: T) => void} set
  */
 const binder = (draft, set) => (/** @type {keyof T} */ field) => ({
-  value: draft[field],
+  value: draft[field] ?? "",
   disabled: field === "text" && draft.format === "null",
   spellcheck: false,
   /** @param {import("../widgets/form.js").Edit} event */
@@ -130,7 +159,11 @@ function draftOf(data, multiline = false) {
 }
 
 /** @param {Draft} draft */
-function encode({ format, text }) {
+function encode({ format, text, subject, version, message }) {
   if (format === "null") return null;
+  if (format === "schema") {
+    // JavaScript would round large numbers if it parsed the text.
+    return { json_text: text, subject: subject || null, version: Number(version) || null, message: message || null };
+  }
   return format === "hex" ? { base64: hexToBase64(text) } : { text };
 }

@@ -15,7 +15,7 @@ import { AnalysisTab } from "./analysis.js";
 import { MessagesTab } from "./messages.js";
 import { PartitionsTab } from "./partitions.js";
 import { ProduceTab } from "./produce.js";
-import { useTopicSchemas } from "./schemas/links.js";
+import { partLinks, usePartsWithSchema } from "./schemas/links.js";
 import { groupLinks, topicLink } from "./topics.js";
 
 const TABS = {
@@ -34,8 +34,8 @@ const PLOTS = [
   { title: "Lag of all groups", lines: { lag: "Messages" }, format: short },
 ];
 
-/** @param {{name: string, tab?: string, query: import("../lib/route.js").RouteQuery}} props */
-export function TopicPage({ name, tab = "messages", query }) {
+/** @param {{name: string, tab?: string, query: import("../lib/route.js").RouteQuery, broker?: Broker}} props */
+export function TopicPage({ name, tab = "messages", query, broker }) {
   const url = path`topics/${name}`;
   /** @type {import("../lib/poll.js").Polled<TopicDetail>} */
   const polled = usePoll(url);
@@ -51,7 +51,8 @@ export function TopicPage({ name, tab = "messages", query }) {
   }
   const empty = () => dialog.open(`Empty ${name}?`, h(EmptyTopic, { name, view: polled.data?.view, onChange }));
   const viewed = polled.data?.view_of;
-  const schemas = useTopicSchemas(viewed ?? name);
+  const parts = usePartsWithSchema(viewed ?? name);
+  const encoded = broker?.schema_registry ? [] : parts;
   const policy = polled.data?.settings.find((it) => it.name === "cleanup.policy")?.value;
   const buttons = html`
     ${policy?.includes("delete") && may("DELETE") && html`<button onClick=${empty}>Empty topic</button>`}
@@ -62,11 +63,11 @@ export function TopicPage({ name, tab = "messages", query }) {
   /** @param {TopicDetail} topic */
   const view = (topic) => html`
     ${gapNotice(topic)}
-    ${summary(topic, schemas)}
+    ${summary(topic, partLinks(viewed ?? name, parts))}
     <nav class="tabs" aria-label="Topic">${links}</nav>
     ${!Object.hasOwn(TABS, tab) && noSuchTab()}
     ${tab === "messages" && h(MessagesTab, { key: emptyings, topic, query })}
-    ${tab === "produce" && h(ProduceTab, { key: JSON.stringify(query), topic, query })}
+    ${tab === "produce" && h(ProduceTab, { key: JSON.stringify(query), topic, query, encoded })}
     ${tab === "partitions" && h(PartitionsTab, { topic })}
     ${tab === "analysis" && h(AnalysisTab, { topic })}
     ${tab === "history" && h(Plots, { plots: PLOTS, subject: { topic: name } })}

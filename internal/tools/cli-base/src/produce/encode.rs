@@ -1,10 +1,7 @@
 //! `--schema` and `--key-schema`: turns JSON into Avro, Protobuf or checked JSON, with the schema's id in front.
 
-use bytes::Bytes;
 use ottla_client::{Admin, Record};
-use ottla_schema::{Definition, Format, Http, Part, with_id};
-use serde::de::IgnoredAny;
-use serde_json::Value;
+use ottla_schema::{Http, Part, Writer};
 
 use crate::{
     context::Context,
@@ -44,11 +41,7 @@ pub struct Flags {
 
 /// Encodes the keys or the values.
 pub struct Encoder {
-    pub part: Part,
-    subject: String,
-    version: i32,
-    id: i32,
-    definition: Definition,
+    pub writer: Writer,
     message: Option<String>,
 }
 
@@ -72,15 +65,12 @@ impl Flags {
                 Failure::new(Exit::NotFound, format!("the subject {subject} has no {missing}"))
                     .hint("`ottla schema list` lists the broker's subjects, and `ottla schema add` adds one.")
             })?;
-            if message.is_some() && found.schema.format != Format::Protobuf {
-                return Err(Failure::usage(format!(
-                    "the subject {subject} is not Protobuf, so it has no messages"
-                )));
-            }
             let definition = registry::definition(&*registry, &found.schema)?
                 .map_err(|why| Failure::other(format!("cannot use schema {}: {why}", found.id)))?;
-            let (version, id, message) = (found.number, found.id, message.clone());
-            encoders.push(Encoder { part, subject, version, id, definition, message });
+            let (version, id, definition) = (found.number, found.id, definition.into());
+            let writer = Writer { part, subject, version, id, definition, bytes_max: usize::MAX };
+            writer.check_message(message.as_deref()).map_err(Failure::usage)?;
+            encoders.push(Encoder { writer, message: message.clone() });
         }
         Ok(encoders)
     }
@@ -89,31 +79,18 @@ impl Flags {
 impl Encoder {
     /// Replaces its part of a record. Null stays null.
     pub fn encode(&self, record: &mut Record) -> Result {
-        let Some(bytes) = (if self.part == Part::Key { &mut record.key } else { &mut record.value }) else {
+        let Writer { part, subject, version, .. } = &self.writer;
+        let Some(bytes) = (if *part == Part::Key { &mut record.key } else { &mut record.value }) else {
             return Ok(());
         };
-        let payload = self.payload(bytes).map_err(|why| {
-            let Self { part, subject, version, .. } = self;
-            Failure::usage(format!("the {} does not fit version {version} of {subject}: {why}", part.name()))
+        let json = text::decode(bytes.to_vec(), Fallback::Refuse)
+            .map_err(|why| Failure::usage(format!("the {} is not JSON: {why}", part.name())))?;
+        let written = self.writer.write(&json, self.message.as_deref()).map_err(|why| {
+            Failure::usage(why)
                 .hint(format!("`ottla schema show {} {version}` prints the schema.", quoted(subject)))
         })?;
-        *bytes = with_id(self.id, &payload).into();
-        // Readers would prefer the schema that a copied header names.
-        record.headers.retain(|it| *it.name != *self.part.header());
+        *bytes = written.into();
+        record.headers.retain(|it| *it.name != *part.header());
         Ok(())
-    }
-
-    fn payload(&self, bytes: &Bytes) -> Result<Vec<u8>, String> {
-        let json = text::decode(bytes.to_vec(), Fallback::Refuse).map_err(|error| error.to_string())?;
-        let encode = |json: &str| self.definition.encode(json, self.message.as_deref());
-        encode(&json).or_else(|why| match serde_json::from_str::<String>(&json) {
-            // `consume -o json` prints plain JSON as a string.
-            Ok(inner) if serde_json::from_str::<IgnoredAny>(&inner).is_ok() => encode(&inner),
-            // People write a key without quotes.
-            Err(_) if self.part == Part::Key && !json.trim_start().starts_with(['{', '[', '"']) => {
-                encode(&Value::from(&*json).to_string()).map_err(|_| why)
-            }
-            _ => Err(why),
-        })
     }
 }

@@ -46,7 +46,7 @@ impl<'a> Parser<'a> {
     }
 
     fn encodes(&self, part: Part) -> bool {
-        self.encoders.iter().any(|it| it.part == part)
+        self.encoders.iter().any(|it| it.writer.part == part)
     }
 
     /// Returns `None` for an empty line, if lines must have several parts or be JSON.

@@ -25,12 +25,20 @@ export function schemaLink({ id, guid, own }) {
 }
 
 /**
- * Links to the subjects of a topic's keys and values, if it has them.
+ * Which of "key" and "value" have a subject that is named after the topic.
  * @param {string} topic
  */
-export function useTopicSchemas(topic) {
+export function usePartsWithSchema(topic) {
   /** @type {import("../../lib/poll.js").Polled<string[]>} */
   const { data } = usePoll(path`registry/subjects?subjectPrefix=${topic}-`, POLL_MS);
-  const parts = ["key", "value"].filter((it) => data?.includes(`${topic}-${it}`));
+  return ["key", "value"].filter((it) => data?.includes(`${topic}-${it}`));
+}
+
+/**
+ * Links to those subjects.
+ * @param {string} topic
+ * @param {string[]} parts
+ */
+export function partLinks(topic, parts) {
   return parts.map((it, at) => html`${at > 0 && ", "}${subjectLink(`${topic}-${it}`, undefined, it)}`);
 }

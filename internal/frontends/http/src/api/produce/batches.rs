@@ -6,14 +6,15 @@ use bytes::Bytes;
 use ottla_budget::Reservation;
 use ottla_engine::{
     Broker, RefusedFor, Topic,
-    schemas::{ValidationError, Validator},
+    schemas::{RegistryUser, ValidationError, Validator},
 };
 use ottla_lean::task::{JoinHandle, spawn_blocking};
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs};
 use serde_json::value::RawValue;
 
 use super::{
-    input::{self, Input, Parser},
+    encode::Encoder,
+    input::{self, Input, Parser, in_record},
     report::Reporter,
 };
 use crate::{
@@ -41,6 +42,8 @@ pub(super) struct Rules {
     pub(super) now: TimestampMs,
     pub(super) broker: Arc<Broker>,
     pub(super) validator: Option<Validator>,
+    /// `None` if the format of the request has no schemas.
+    pub(super) registry_user: Option<Arc<RegistryUser>>,
     pub(super) reporter: Reporter,
 }
 
@@ -77,21 +80,33 @@ impl Rules {
     fn parse(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
         let (records, broker) = (input::records(body)?, self.broker.clone());
         let outcome_bytes = OUTCOME_BYTES + if self.validator.is_some() { REASON_BYTES } else { 0 };
-        let held = reserve(broker.memory(), (records.len() * outcome_bytes).saturating_sub(UNCOUNTED_BYTES))?;
+        let mut held =
+            reserve(broker.memory(), (records.len() * outcome_bytes).saturating_sub(UNCOUNTED_BYTES))?;
+        let mut encoder = Encoder::new(&broker)?;
+        if let Some(user) = &self.registry_user {
+            encoder.fetch(&records, user, &self.topic.name, self.limits.size_max)?;
+        }
         let largest = records.iter().map(|it| it.get().len()).max().unwrap_or(0);
         // An ordinary body has reserved the memory for its decoded records.
         let for_decoding = if largest > self.ordinary_body_bytes { 2 * largest } else { 0 };
-        let bytes = for_decoding + self.validator.as_ref().map_or(0, |it| it.memory_for(largest));
-        let mut build = || Ok::<_, Infallible>(self.build(&records, parser));
+        let for_validation = self.validator.as_ref().map_or(0, |it| it.memory_for(largest));
+        let bytes = for_decoding + for_validation.max(encoder.work_bytes);
+        let mut build = || Ok::<_, Infallible>(self.build(&records, parser, &mut encoder));
         let Ok(built) = if bytes == 0 { build() } else { broker.workers().run_blocking(bytes, |_| build()) };
+        held.merge(encoder.held);
         built.map(|(batches, outcomes)| (batches, outcomes, held))
     }
 
-    fn build(&mut self, records: &[&RawValue], parser: Parser) -> Result<(Vec<Batch>, Vec<Outcome>), Error> {
+    fn build(
+        &mut self,
+        records: &[&RawValue],
+        parser: Parser,
+        encoder: &mut Encoder<'_>,
+    ) -> Result<(Vec<Batch>, Vec<Outcome>), Error> {
         let (mut outcomes, mut by_partition) = (Vec::new(), HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new());
         for (index, json) in records.iter().enumerate() {
-            let input =
-                parser(json).map_err(|it| Error::invalid(format!("records[{index}]: {}", it.message)))?;
+            let mut input = parser(json).map_err(|it| in_record(index, it))?;
+            encoder.encode(&mut input).map_err(|it| in_record(index, it))?;
             let headers = Vec::from_iter(
                 input.headers.iter().map(|(key, value)| NewHeader { key, value: value.as_deref() }),
             );
@@ -154,7 +169,7 @@ impl Rules {
         }
     }
 
-    fn partition(&mut self, input: &Input) -> Result<usize, Error> {
+    fn partition(&mut self, input: &Input<'_>) -> Result<usize, Error> {
         match (input.partition, &input.key) {
             (Some(index), _) if index < self.topic.partitions.len() => Ok(index),
             (Some(index), _) => {

@@ -70,8 +70,14 @@ pub(super) fn refusal(Error { status, message }: Error) -> Reply {
     Reply::text(ANSWER, json!({ "error_code": code, "message": message }).to_string()).with_status(status)
 }
 
-fn parse(json: &RawValue, decode: fn(&[u8]) -> Result<Vec<u8>, Error>) -> Result<Input, Error> {
+fn parse(json: &RawValue, decode: fn(&[u8]) -> Result<Vec<u8>, Error>) -> Result<Input<'_>, Error> {
     let Record { partition, key, value } = parse_json(json.get().as_bytes())?;
     let bytes = |json: Option<&RawValue>| json.map(|it| decode(it.get().as_bytes())).transpose();
-    Ok(Input { partition, key: bytes(key)?, value: bytes(value)?, headers: Vec::new() })
+    Ok(Input {
+        partition,
+        key: bytes(key)?,
+        value: bytes(value)?,
+        headers: Vec::new(),
+        unencoded: [None, None],
+    })
 }

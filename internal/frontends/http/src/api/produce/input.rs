@@ -18,14 +18,66 @@ use crate::{reply::Error, request::parse_json};
 const RECORDS_MAX: usize = 10_000;
 
 /// Reads the JSON of one record.
-pub(super) type Parser = fn(&RawValue) -> Result<Input, Error>;
+pub(super) type Parser = fn(&RawValue) -> Result<Input<'_>, Error>;
 
 /// A record to append.
-pub(super) struct Input {
+pub(super) struct Input<'a> {
     pub(super) partition: Option<usize>,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
     pub(super) headers: Vec<(String, Option<Vec<u8>>)>,
+    /// The key and the value, until a schema has encoded them.
+    pub(super) unencoded: [Option<Unencoded<'a>>; 2],
+}
+
+/// JSON for a key or value, with the choice of its schema.
+pub(super) struct Unencoded<'a> {
+    pub(super) json: &'a RawValue,
+    /// Whether `json` is a string that contains the JSON.
+    pub(super) is_text: bool,
+    pub(super) subject: Option<String>,
+    pub(super) version: Option<u32>,
+    pub(super) message: Option<String>,
+}
+
+impl<'a> Unencoded<'a> {
+    pub(super) fn parse(data: &'a RawValue) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Fields<'a> {
+            #[serde(borrow, default, deserialize_with = "even_null")]
+            json: Option<&'a RawValue>,
+            json_text: Option<&'a RawValue>,
+            subject: Option<String>,
+            version: Option<u32>,
+            message: Option<String>,
+        }
+        // Serde would read the items of an array as the fields.
+        let data = Some(data.get()).filter(|it| it.starts_with('{')).ok_or("it is no object")?;
+        let Fields { json, json_text, subject, version, message } =
+            serde_json::from_str(data).map_err(|it| it.to_string())?;
+        let json = json.xor(json_text).ok_or("give either json or json_text")?;
+        Ok(Self { json, is_text: json_text.is_some(), subject, version, message })
+    }
+
+    /// Finds the JSON of a record's key and value without decoding the rest. It leaves errors to the [`Parser`].
+    pub(super) fn of_record(record: &'a RawValue) -> [Option<Self>; 2] {
+        #[derive(Default, Deserialize)]
+        struct Parts<'a> {
+            #[serde(borrow)]
+            key: Option<&'a RawValue>,
+            value: Option<&'a RawValue>,
+        }
+        // Searching is quicker than parsing. An escape may hide a letter.
+        let likely = Some(record.get()).filter(|it| it.contains("json") || it.contains(r"\u00"));
+        let Parts { key, value } = likely.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+        [key, value].map(|it| Self::parse(it?).ok())
+    }
+}
+
+/// Names the record that an error is about.
+pub(super) fn in_record(index: usize, error: Error) -> Error {
+    Error::new(error.status, format!("records[{index}]: {}", error.message))
 }
 
 /// The JSON of each record in a body.
@@ -54,6 +106,10 @@ pub(super) fn bounded<'a, D: Deserializer<'a>, T: Deserialize<'a>>(
     items: &'static str,
 ) -> Result<Vec<T>, D::Error> {
     json.deserialize_seq(BoundedList { lengths, items, of: PhantomData })
+}
+
+fn even_null<'a, 'de: 'a, D: Deserializer<'de>>(json: D) -> Result<Option<&'a RawValue>, D::Error> {
+    Deserialize::deserialize(json).map(Some)
 }
 
 fn bounded_records<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<&'a RawValue>, D::Error> {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `native`, `confluent` | the two formats of requests and answers |
 //! | `input` | a record of either format |
+//! | `encode` | encodes JSON with a schema |
 //! | `batches` | the partition of each record, the topic's rules, and the batches |
 //! | `delivery` | appends the batches, also while leaders change |
 //! | `report` | reports refused records |
@@ -11,6 +12,7 @@
 mod batches;
 mod confluent;
 mod delivery;
+mod encode;
 mod input;
 mod native;
 mod report;
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use ottla_engine::{
     Topic,
     rules::{Operation, ResourceKind},
+    schemas::RegistryUser,
 };
 
 pub(crate) use self::report::Reporter;
@@ -38,7 +41,8 @@ use crate::{
 pub(crate) async fn native(request: Request) -> Answer {
     let report = |error: &Error| Reporter::of(&request).request(error);
     let topic = topics::find(&request, Operation::Write, &request.names[0]).inspect_err(report)?;
-    append(&request, &topic, native::parse, native::answer).await.inspect_err(report)
+    let user = request.caller.for_registry(request.broker());
+    append(&request, &topic, Some(user), native::parse, native::answer).await.inspect_err(report)
 }
 
 pub(crate) async fn confluent(request: Request) -> Answer {
@@ -58,7 +62,7 @@ pub(crate) async fn confluent(request: Request) -> Answer {
             request.audit("created a topic by asking for it", name);
         }
         let topic = topics::find(&request, Operation::Write, name)?;
-        append(&request, &topic, parser, confluent::answer).await
+        append(&request, &topic, None, parser, confluent::answer).await
     }));
     Ok(answer.await?.inspect_err(|error| reporter.request(error)).unwrap_or_else(confluent::refusal))
 }
@@ -66,6 +70,7 @@ pub(crate) async fn confluent(request: Request) -> Answer {
 async fn append(
     request: &Request,
     topic: &Arc<Topic>,
+    registry_user: Option<Arc<RegistryUser>>,
     parser: Parser,
     answer: fn(&[Outcome]) -> Reply,
 ) -> Answer {
@@ -82,6 +87,7 @@ async fn append(
         now: broker.clock().wall(),
         broker: broker.clone(),
         validator: broker.writer().validator(topic),
+        registry_user,
         reporter: Reporter::of(request),
     };
     let (batches, mut outcomes, held) = rules.prepare(request.body.clone(), parser).await??;

@@ -1,11 +1,11 @@
-//! Ottla's format: text or Base64, with headers.
+//! Ottla's format: text, Base64 or JSON for a schema, with headers.
 
 use serde::{Deserialize, Deserializer};
 use serde_json::{json, value::RawValue};
 
 use super::{
     batches::Outcome,
-    input::{Input, bounded, from_base64},
+    input::{Input, Unencoded, bounded, from_base64},
 };
 use crate::{
     reply::{Error, Reply},
@@ -43,11 +43,14 @@ enum Data {
     Base64(String),
 }
 
-pub(super) fn parse(json: &RawValue) -> Result<Input, Error> {
+pub(super) fn parse(json: &RawValue) -> Result<Input<'_>, Error> {
     let Record { partition, key, value, headers } = parse_json(json.get().as_bytes())?;
-    let headers =
-        headers.into_iter().map(|it| Ok((it.name, bytes(it.value)?))).collect::<Result<_, Error>>()?;
-    Ok(Input { partition, key: bytes(key)?, value: bytes(value)?, headers })
+    let headers = headers
+        .into_iter()
+        .map(|it| Ok((it.name, it.value.map(header).transpose()?)))
+        .collect::<Result<_, Error>>()?;
+    let ((key, key_json), (value, value_json)) = (key_or_value(key)?, key_or_value(value)?);
+    Ok(Input { partition, key, value, headers, unencoded: [key_json, value_json] })
 }
 
 pub(super) fn answer(outcomes: &[Outcome]) -> Reply {
@@ -67,11 +70,27 @@ fn bounded_headers<'a, 'de: 'a, D: Deserializer<'de>>(json: D) -> Result<Vec<Hea
     bounded(json, 0..=HEADERS_MAX, "headers")
 }
 
-fn bytes(json: Option<&RawValue>) -> Result<Option<Vec<u8>>, Error> {
-    let Some(json) = json.map(|it| it.get().as_bytes()) else { return Ok(None) };
+fn key_or_value(json: Option<&RawValue>) -> Result<(Option<Vec<u8>>, Option<Unencoded<'_>>), Error> {
+    const FORMS: &str = r#"a key or value is a string, {"text": …}, {"base64": …}, {"json": …} or null"#;
+    let Some(json) = json else { return Ok((None, None)) };
+    if let Some(bytes) = bytes(json)? {
+        return Ok((Some(bytes), None));
+    }
+    let unencoded = Unencoded::parse(json).map_err(|why| Error::invalid(format!("{FORMS}: {why:.200}")))?;
+    Ok((None, Some(unencoded)))
+}
+
+fn header(json: &RawValue) -> Result<Vec<u8>, Error> {
+    bytes(json)?
+        .ok_or_else(|| Error::invalid(r#"a header's value is a string, {"text": …}, {"base64": …} or null"#))
+}
+
+/// `None` if it is neither text nor Base64.
+fn bytes(json: &RawValue) -> Result<Option<Vec<u8>>, Error> {
+    let json = json.get().as_bytes();
     match if json.starts_with(b"\"") { parse_json(json).map(Data::Text) } else { parse_json(json) } {
         Ok(Data::Text(text)) => Ok(Some(text.into())),
         Ok(Data::Base64(text)) => from_base64(&text).map(Some),
-        Err(_) => Err(Error::invalid(r#"a key or value is a string, {"text": …}, {"base64": …} or null"#)),
+        Err(_) => Ok(None),
     }
 }
