@@ -103,3 +103,17 @@ scenario("the last page keeps the focus, and counts each message once", async (u
   await user.sees("Reached the end. Found 90 in 90 messages");
   assert.deepEqual(await user.texts(":focus"), ["Reached the end."]);
 });
+
+scenario("the user chooses how to read an ambiguous Protobuf record", async (user) => {
+  const schema = `syntax = "proto3";
+    message A { map<bool, bool> m = 1; message In { int32 in = 1; } message Out { int32 out = 1; } }`;
+  const { id } = await broker.api("../../registry/subjects/bank-value/versions", { schemaType: "PROTOBUF", schema });
+  await broker.topic("bank", [{ value: String.fromCharCode(0, 0, 0, 0, id, 4, 0, 2, 8, 5) }]);
+  await user.opens("topics/bank");
+  await user.sees('PROTOBUF ambiguous {"out": 5}');
+  await user.sees("A.In if Python or Go did");
+  await user.clicks("Filter and decode");
+  await user.fills({ "Protobuf as": "python" });
+  await user.clicks("Search");
+  await user.sees('PROTOBUF {"in": 5}');
+});

@@ -69,6 +69,7 @@ type Data = {
   decoded?: string;
   schema?: { id?: number; guid?: string; format: string; own?: boolean };
   decode_error?: string;
+  decode_warning?: string;
   matches?: Matches;
 };
 type Message = {

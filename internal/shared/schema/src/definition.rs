@@ -8,10 +8,11 @@ use crate::{
     avro,
     error::printable,
     format::{
-        DIFFERENCES_MAX, Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import,
+        DIFFERENCES_MAX, Decoded, Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import,
         SCHEMA_BYTES_MAX, Steps, TooCostly, clean, without_mark,
     },
-    json_schema, protobuf,
+    json_schema,
+    protobuf::{self, ProtobufChoice},
 };
 
 /// A valid schema with its references.
@@ -198,7 +199,25 @@ impl Definition {
     /// # Errors
     /// The payload does not fit, or its JSON is too long.
     pub fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
-        in_its_format!(self.decode(payload, bytes_max))
+        self.decode_as(payload, &ProtobufChoice::default(), bytes_max).map(|it| it.json)
+    }
+
+    /// The same for a user, who must learn of an ambiguity and can resolve it.
+    ///
+    /// # Errors
+    /// The payload does not fit, or its JSON is too long.
+    pub fn decode_as(
+        &self,
+        payload: &[u8],
+        choice: &ProtobufChoice,
+        bytes_max: usize,
+    ) -> Result<Decoded, String> {
+        let (json, ambiguity) = match &self.0 {
+            Parsed::Avro(it) => (it.decode(payload, bytes_max)?, None),
+            Parsed::Protobuf(it) => it.decode(payload, choice, bytes_max)?,
+            Parsed::Json(it) => (it.decode(payload, bytes_max)?, None),
+        };
+        Ok(Decoded { format: self.format(), json, ambiguity })
     }
 
     /// Turns JSON, as [`Self::decode`] prints it, into a payload. `message` chooses a Protobuf message.

@@ -3,10 +3,11 @@
 use crate::{
     avro,
     error::{Error, Invalid},
-    framing::SchemaName,
+    format::{Decoded, Format},
+    framing::{Framed, SchemaName},
     http::Http,
     json::Json,
-    protobuf,
+    protobuf::{self, ProtobufChoice},
     sources::Sources,
 };
 
@@ -32,22 +33,22 @@ impl Schema {
         Ok((Self::parse(&sources).map_err(|why| Error::schema(id, why))?, sources.bytes))
     }
 
-    pub(crate) fn format(&self) -> &'static str {
-        match self {
-            Self::Avro(_) => "AVRO",
-            Self::Protobuf(_) => "PROTOBUF",
-            Self::Json => "JSON",
-        }
-    }
-
-    pub(crate) fn decode(&self, id: SchemaName, payload: &[u8], bytes_max: usize) -> Result<String, Error> {
-        let mut json = Json::for_payload(payload, bytes_max);
-        let decoded = match self {
-            Self::Avro(schema) => avro::decode(schema, payload, &mut json),
-            Self::Protobuf(schema) => protobuf::decode(schema, payload, &mut json),
-            Self::Json => json.document(payload),
+    pub(crate) fn decode(
+        &self,
+        framed: Framed<'_>,
+        choice: &ProtobufChoice,
+        bytes_max: usize,
+    ) -> Result<Decoded, Error> {
+        let (id, payload) = (framed.name, framed.payload());
+        let mut json = Json::for_payload(&payload, bytes_max);
+        let (format, decoded) = match self {
+            Self::Avro(schema) => (Format::Avro, avro::decode(schema, &payload, &mut json).map(|()| None)),
+            Self::Protobuf(schema) => {
+                (Format::Protobuf, protobuf::decode(schema, &payload, choice, &mut json))
+            }
+            Self::Json => (Format::Json, json.document(&payload).map(|()| None)),
         };
-        decoded.map(|()| json.finish()).map_err(|why| {
+        decoded.map(|ambiguity| Decoded { format, json: json.finish(), ambiguity }).map_err(|why| {
             Error::record(format!(
                 "cannot decode the record with schema {id}: {why}; check that its producer uses this registry"
             ))

@@ -43,6 +43,16 @@ impl Format {
     }
 }
 
+/// A decoded key or value.
+#[derive(Debug)]
+pub struct Decoded {
+    pub format: Format,
+    /// One line of JSON.
+    pub json: String,
+    /// A warning for the user, if the record may be another Protobuf message.
+    pub ambiguity: Option<String>,
+}
+
 /// A schema that another one refers to, directly or indirectly.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Import {

@@ -50,12 +50,14 @@ use std::fmt;
 pub use definition::Definition;
 pub use error::Error;
 pub use format::{
-    Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import, SCHEMA_BYTES_MAX, Steps, TooCostly,
+    Decoded, Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import, SCHEMA_BYTES_MAX, Steps,
+    TooCostly,
 };
 pub use framing::{Framed, Part, SchemaName, with_id};
 pub use http::{Http, Options, path_segment};
+pub use protobuf::ProtobufChoice;
 pub use references::{Reference, ReferenceWalk};
-pub use shared::{Decoded, SharedRegistry};
+pub use shared::SharedRegistry;
 pub use writer::Writer;
 
 use crate::{cache::Cache, fetched::Schema, http::now};
@@ -82,14 +84,19 @@ impl Registry {
     /// # Errors
     /// See [`Error::is_about_record`]. The registry stays usable after any error.
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Option<String>, Error> {
-        Framed::of(bytes, None).map_or(Ok(None), |it| self.decode_framed(it))
+        let Some(framed) = Framed::of(bytes, None) else { return Ok(None) };
+        Ok(self.decode_framed(framed, &ProtobufChoice::default())?.map(|it| it.json))
     }
 
-    /// The same for a key or value whose schema a header may name.
-    pub fn decode_framed(&mut self, framed: Framed<'_>) -> Result<Option<String>, Error> {
+    /// The same for a key or value whose schema a header may name. It also reports an ambiguity.
+    pub fn decode_framed(
+        &mut self,
+        framed: Framed<'_>,
+        choice: &ProtobufChoice,
+    ) -> Result<Option<Decoded>, Error> {
         match self.cache.get(framed.name, now(), || Schema::fetch(&self.http, framed.name)) {
             Err(error) if error.suggests_integer(framed) => Ok(None),
-            schema => schema?.decode(framed.name, &framed.payload(), usize::MAX).map(Some),
+            schema => schema?.decode(framed, choice, usize::MAX).map(Some),
         }
     }
 }

@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Error, Framed, Http, Options, SchemaName, cache::Cache, fetched::Schema, http::now};
+use crate::{
+    Decoded, Error, Framed, Http, Options, ProtobufChoice, SchemaName, cache::Cache, fetched::Schema,
+    http::now,
+};
 
 /// Nobody waits for a request that is older than this.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -22,15 +25,6 @@ struct Fetcher {
     http: Http,
     schemas: Mutex<Schemas>,
     fetched: Condvar,
-}
-
-/// A decoded key or value.
-#[derive(Debug)]
-pub struct Decoded {
-    /// `AVRO`, `PROTOBUF` or `JSON`.
-    pub format: &'static str,
-    /// One line of JSON.
-    pub json: String,
 }
 
 #[derive(Default)]
@@ -59,6 +53,7 @@ impl SharedRegistry {
     pub fn decode(
         &self,
         framed: Framed<'_>,
+        choice: &ProtobufChoice,
         bytes_max: usize,
         patience: &mut Duration,
     ) -> Result<Option<Decoded>, Error> {
@@ -66,10 +61,7 @@ impl SharedRegistry {
             Err(error) if error.suggests_integer(framed) => return Ok(None),
             schema => schema?,
         };
-        Ok(Some(Decoded {
-            format: schema.format(),
-            json: schema.decode(framed.name, &framed.payload(), bytes_max)?,
-        }))
+        schema.decode(framed, choice, bytes_max).map(Some)
     }
 }
 

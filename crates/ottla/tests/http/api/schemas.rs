@@ -30,6 +30,28 @@ fn the_own_registry_decodes_ids_of_the_topic_and_all_guids() {
 }
 
 #[test]
+fn an_ambiguous_protobuf_record_has_a_warning_until_the_client_chooses() {
+    let web = Web::start(&[]);
+    let schema = "syntax = 'proto3'; message A { map<bool, bool> m = 1;
+        message In { int32 in = 1; } message Out { int32 out = 1; } }";
+    web.call(
+        "POST",
+        "/registry/subjects/t-value/versions",
+        &json!({"schemaType": "PROTOBUF", "schema": schema}),
+    );
+    create(&web, "t", 1, json!({}));
+    send(&web, "t", json!([{"value": "\0\0\0\0\x01\x04\0\x02\x08\x05"}]));
+    for (query, json, warns) in [("", r#"{"out":5}"#, true), ("protobuf_as=python", r#"{"in":5}"#, false)] {
+        let (records, end) = read(&web, "t", query);
+        assert_eq!(records[0]["value"]["decoded"], json);
+        assert_eq!(
+            [&records[0]["value"]["decode_warning"], &end["warning"]].map(|it| it.is_string()),
+            [warns; 2]
+        );
+    }
+}
+
+#[test]
 fn records_are_decoded_and_a_silent_registry_stalls_no_page() {
     let registry = TcpListener::bind("127.0.0.1:0").unwrap();
     let web =

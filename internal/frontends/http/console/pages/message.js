@@ -38,7 +38,9 @@ export function preview(data, absent, visible) {
   const isStructured = text.length <= SHOWN_MAX && /^\s*[[{]/.test(text) && isJson(text, data.cut);
   const all = withMatches(isStructured ? jsonPieces(text, false) : plainPieces(text), text, data.matches ?? []);
   const pieces = excerpt(all, length, visible, Boolean(data.matches));
-  return html`${data.schema && html`<span class="badge">${data.schema.format}</span> `}<code>${drawn(pieces)}</code>`;
+  const format = data.schema && html`<span class="badge">${data.schema.format}</span> `;
+  const warning = data.decode_warning && html`<span class="badge warning">ambiguous</span> `;
+  return html`${format}${warning}<code>${drawn(pieces)}</code>`;
 }
 
 /** @param {Message} message */
@@ -157,6 +159,7 @@ function DataPanel({ title, data }) {
         ${switcher(`${title} as`, views, view, choose)}
         ${h(Copy, { text: all.map((it) => it.text).join("") })}
       </div>
+      ${data.decode_warning && html`<p class="notice warning">Ambiguous: ${data.decode_warning}</p>`}
       ${data.decode_error && html`<p class="notice warning">Not decoded: ${data.decode_error}</p>`}
       ${isClipped && html`<p class="notice">This is too long to format, and only a part is shown. ${rest}</p>`}
       <pre tabindex="0" class=${view === "Hex" ? "dump" : ""}>${drawn(pieces)}</pre>

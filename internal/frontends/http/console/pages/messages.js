@@ -23,8 +23,8 @@ const PHASES = {
 /** @param {{topic: Topic, query: RouteQuery}} props */
 export function MessagesTab({ topic, query: { message: _, ...query } }) {
   const { text, mode, field, ...rest } = query;
-  const { key_as, value_as, partition } = query;
-  const reading = { key_as, value_as, uncommitted: query.uncommitted };
+  const { key_as, value_as, protobuf_as, partition } = query;
+  const reading = { key_as, value_as, protobuf_as, uncommitted: query.uncommitted };
   const isLast = mode === "last";
   const url = path`topics/${topic.name}/${isLast ? "last" : "records"}`;
   // The table puts spaces between the bytes, but the broker does not.
@@ -155,12 +155,12 @@ const noMatch = (all) => html`
  * @param {number[]} searched
  * @param {RouteQuery} query
  */
-function noKey({ name, partitions }, searched, { text, key_as, value_as }) {
+function noKey({ name, partitions }, searched, { text, key_as, value_as, protobuf_as }) {
   const elsewhere = html`
     <p>
       It is not in partition ${searched.join(" or ")}. If the topic has grown, or a producer chooses partitions itself, it may be in another.
     </p>
-    <a class="button" href=${withQuery(path`#/topics/${name}/messages`, { text, field: "key", key_as, value_as })}>
+    <a class="button" href=${withQuery(path`#/topics/${name}/messages`, { text, field: "key", key_as, value_as, protobuf_as })}>
       Search all partitions
     </a>`;
   return html`<${Empty} title="No message has this key">${searched.length < partitions && elsewhere}<//>`;

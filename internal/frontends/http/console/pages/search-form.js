@@ -30,7 +30,8 @@ export function SearchForm({ topic, query, onSearch }) {
   const { order, start, offset, time, ...conditions } = values;
   const isLast = values.mode === "last";
   const [wantsMore, setWantsMore] = useState(false);
-  const hasMore = wantsMore || Boolean(values.filter || values.case || values.key_as || values.value_as);
+  const decodes = values.key_as || values.value_as || values.protobuf_as;
+  const hasMore = wantsMore || Boolean(values.filter || values.case || decodes);
   /** @param {Event} event */
   function submit(event) {
     event.preventDefault();
@@ -54,6 +55,7 @@ export function SearchForm({ topic, query, onSearch }) {
       ${!isLast && filter}
       ${select("Keys as", bind("key_as"), ENCODINGS)}
       ${select("Values as", bind("value_as"), ENCODINGS)}
+      <label>Protobuf as<input placeholder="java, python or a message" ...${bind("protobuf_as")} /></label>
     </div>`;
   const follow = () => onSearch({ ...conditions, follow: "true" });
   return html`
@@ -84,10 +86,10 @@ export function SearchForm({ topic, query, onSearch }) {
 
 /** @param {RouteQuery} query */
 function fieldsOf(query) {
-  const { text = "", mode = "", field = "", filter = "", key_as = "", value_as = "", time } = query;
+  const { text = "", mode = "", field = "", filter = "", key_as = "", value_as = "", protobuf_as = "", time } = query;
   const { partition = "", uncommitted = "", order = "", offset = "" } = query;
   const start = time ? "time" : offset && "offset";
   const local = dateTime(time ? Number(time) : Date.now()).slice(0, 19);
   const conditions = { text, mode, field, case: query.case ?? "", filter, key_as, value_as, partition, uncommitted };
-  return { ...conditions, order, offset, start, time: local.replace(" ", "T") };
+  return { ...conditions, protobuf_as, order, offset, start, time: local.replace(" ", "T") };
 }

@@ -80,14 +80,20 @@ impl Definition {
     }
 
     pub fn validate(&self, payload: &[u8]) -> Result<(), String> {
-        let (message, bytes) = indexes::read(&self.schema, payload)?;
-        validate::record(&self.schema, message, bytes).map_err(|it| it.to_string())
+        let reading = indexes::require(&self.schema, payload)?;
+        validate::record(&self.schema, reading.message, reading.bytes).map_err(|it| it.to_string())
     }
 
-    pub fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
+    /// Also returns a warning if the payload may be another message.
+    pub fn decode(
+        &self,
+        payload: &[u8],
+        choice: &indexes::ProtobufChoice,
+        bytes_max: usize,
+    ) -> Result<(String, Option<String>), String> {
         let mut json = Json::for_payload(payload, bytes_max);
-        super::decode(&self.schema, payload, &mut json)?;
-        Ok(json.finish())
+        let ambiguity = super::decode(&self.schema, payload, choice, &mut json)?;
+        Ok((json.finish(), ambiguity))
     }
 
     /// The name of the message may lack the package.
@@ -102,7 +108,7 @@ impl Definition {
                 self.schema.messages.join(", ")
             ));
         };
-        let json = Node::parse(json)?;
+        let json = Node::parse_record(json)?;
         let bytes = encode::Encoder(&self.schema).message(message, &json, 0).map_err(|it| it.to_string())?;
         Ok([indexes::write(&self.schema, message), bytes].concat())
     }

@@ -10,10 +10,16 @@ use prost_types::{Duration, Timestamp, field_descriptor_proto::Type};
 
 use super::{
     schema::{Field, Kind, Message, Named, Schema},
-    well_known::{Form, form},
+    well_known::{Form, form, snake_case},
     wire::{Value, write_group},
 };
-use crate::{input::deeper, json::node::Node, mismatch::Mismatch};
+use crate::{
+    input::deeper,
+    json::node::Node,
+    mismatch::Mismatch,
+    number::{float, integer},
+    readable,
+};
 
 pub(super) struct Encoder<'a>(pub &'a Schema);
 
@@ -22,22 +28,27 @@ impl Encoder<'_> {
         let (mut out, depth) = (Vec::new(), deeper(depth)?);
         match (form(message), json) {
             (Some(Form::Timestamp), Node::String(text)) => {
-                out = text
-                    .parse::<Timestamp>()
-                    .map_err(|_| "expected a time such as 2030-01-31T12:00:00Z")?
-                    .encode_to_vec()
+                let is_in_range = |it: &Timestamp| readable::timestamp(it.seconds, it.nanos.into()).is_some();
+                let time = text.parse().ok().filter(is_in_range);
+                out = time.ok_or("expected a time such as 2030-01-31T12:00:00Z")?.encode_to_vec()
             }
             (Some(Form::Duration), Node::String(text)) => {
-                out =
-                    text.parse::<Duration>().map_err(|_| "expected a duration such as 1.5s")?.encode_to_vec()
+                let is_in_range = |it: &Duration| readable::duration(it.seconds, it.nanos.into()).is_some();
+                let duration = text.parse().ok().filter(is_in_range);
+                out = duration.ok_or("expected a duration such as 1.5s")?.encode_to_vec()
             }
             (Some(Form::Decimal), Node::String(_) | Node::Number(_)) => {
-                out = decimal(word(json)).ok_or("expected a decimal such as 12.30")?
+                out = decimal(word(json).trim_ascii()).ok_or("expected a decimal such as 12.30")?
             }
             (Some(Form::FieldMask), Node::String(text)) => {
-                text.split_terminator(',').for_each(|it| Value::Bytes(it.as_bytes()).write(1, &mut out))
+                for path in snake_case(text).split(',').filter(|it| !it.is_empty()) {
+                    Value::Bytes(path.as_bytes()).write(1, &mut out);
+                }
             }
             (Some(Form::Any), _) if json["@type"].as_str().is_some() => self.any(json, &mut out, depth)?,
+            (Some(Form::Value), Node::Number(text)) if !float(text).is_some_and(f64::is_finite) => {
+                return Err("google.protobuf.Value holds only finite numbers".into());
+            }
             (Some(form @ (Form::Wrapper | Form::Value)), _) => {
                 let number = match (form, json) {
                     (Form::Wrapper, _) | (_, Node::Null) => 1,
@@ -154,13 +165,13 @@ impl Encoder<'_> {
     fn numeric(&self, field: &Field, json: &Node) -> Result<Value<'static>, Mismatch> {
         let word = word(json);
         let value = match (&field.kind, self.0.type_of(field)) {
-            (Kind::Scalar(of), _) => number(*of, word),
+            (Kind::Scalar(of), _) => scalar(*of, word),
             _ if *json == Node::Null && holds_null(field) => Some(Value::Varint(0)),
             (_, Some(Named::Enum(symbols))) => symbols
                 .numbers
                 .get(word)
                 .map(|&it| Value::Varint(it as u64))
-                .or_else(|| number(Type::Int32, word)),
+                .or_else(|| scalar(Type::Int32, word)),
             _ => None,
         };
         value.ok_or_else(|| format!("{word:.40} is not a value of {}", field.type_name()).into())
@@ -170,7 +181,12 @@ impl Encoder<'_> {
         let url = word(&json["@type"]);
         let is_wrapped = json.members().len() == 2 && json.get("value").is_some();
         let content = match url.rsplit('/').next().and_then(|it| self.0.message(it)) {
-            Some(message) if form(message).is_none() => self.fields(message, json, Some("@type"), depth)?,
+            // `Empty` may come with or without `"value": {}`.
+            Some(message)
+                if form(message).is_none() && !(is_wrapped && message.name == "google.protobuf.Empty") =>
+            {
+                self.fields(message, json, Some("@type"), depth)?
+            }
             Some(message) if is_wrapped => self.message(message, &json["value"], depth)?,
             None if is_wrapped => bytes(&json["value"])?,
             Some(_) => return Err("expected only the fields @type and value".into()),
@@ -190,29 +206,45 @@ pub(super) fn write_message(field: &Field, content: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Parses a number or a boolean. `None` if the type cannot hold it.
+/// Parses the value of an option. Its rounding is part of a schema's identity, and `1e999` means infinity.
 pub(super) fn number(of: Type, text: &str) -> Option<Value<'static>> {
     let float = text.parse::<f64>().ok();
     // Larger floats may have been rounded.
     let whole = float.filter(|it| it.fract() == 0.0 && it.abs() < 2f64.powi(53));
-    let integer = text.parse::<i128>().ok().or(whole.map(|it| it as i128));
+    match of {
+        Type::Bool => Some(Value::Varint(text.parse::<bool>().ok()?.into())),
+        Type::Float if (float? as f32).is_finite() == float?.is_finite() => {
+            Some(Value::Fixed32((float? as f32).to_bits()))
+        }
+        Type::Double => Some(Value::Fixed64(float?.to_bits())),
+        _ => integer_value(of, text.parse().ok().or(whole.map(|it| it as i128))?),
+    }
+}
+
+/// Parses a number or a boolean of a record. `None` if the type cannot hold it.
+fn scalar(of: Type, text: &str) -> Option<Value<'static>> {
+    match of {
+        // Spreadsheets write `TRUE`.
+        Type::Bool => number(of, &text.to_ascii_lowercase()),
+        Type::Float => float(text).map(f32::to_bits).map(Value::Fixed32),
+        Type::Double => float(text).map(f64::to_bits).map(Value::Fixed64),
+        _ => integer_value(of, integer(text)?),
+    }
+}
+
+fn integer_value(of: Type, integer: i128) -> Option<Value<'static>> {
     let zigzag = |it: i64| Value::Varint((it << 1 ^ it >> 63) as u64);
     Some(match of {
-        Type::Bool => Value::Varint(text.parse::<bool>().ok()?.into()),
-        Type::Int32 => Value::Varint(i32::try_from(integer?).ok()? as u64),
-        Type::Int64 => Value::Varint(i64::try_from(integer?).ok()? as u64),
-        Type::Uint32 => Value::Varint(u32::try_from(integer?).ok()?.into()),
-        Type::Uint64 => Value::Varint(integer?.try_into().ok()?),
-        Type::Sint32 => zigzag(i32::try_from(integer?).ok()?.into()),
-        Type::Sint64 => zigzag(integer?.try_into().ok()?),
-        Type::Fixed32 => Value::Fixed32(integer?.try_into().ok()?),
-        Type::Fixed64 => Value::Fixed64(integer?.try_into().ok()?),
-        Type::Sfixed32 => Value::Fixed32(i32::try_from(integer?).ok()? as u32),
-        Type::Sfixed64 => Value::Fixed64(i64::try_from(integer?).ok()? as u64),
-        Type::Float if (float? as f32).is_finite() == float?.is_finite() => {
-            Value::Fixed32((float? as f32).to_bits())
-        }
-        Type::Double => Value::Fixed64(float?.to_bits()),
+        Type::Int32 => Value::Varint(i32::try_from(integer).ok()? as u64),
+        Type::Int64 => Value::Varint(i64::try_from(integer).ok()? as u64),
+        Type::Uint32 => Value::Varint(u32::try_from(integer).ok()?.into()),
+        Type::Uint64 => Value::Varint(integer.try_into().ok()?),
+        Type::Sint32 => zigzag(i32::try_from(integer).ok()?.into()),
+        Type::Sint64 => zigzag(integer.try_into().ok()?),
+        Type::Fixed32 => Value::Fixed32(integer.try_into().ok()?),
+        Type::Fixed64 => Value::Fixed64(integer.try_into().ok()?),
+        Type::Sfixed32 => Value::Fixed32(i32::try_from(integer).ok()? as u32),
+        Type::Sfixed64 => Value::Fixed64(i64::try_from(integer).ok()? as u64),
         _ => return None,
     })
 }

@@ -18,6 +18,8 @@ mod wire;
 use std::slice;
 
 pub(crate) use definition::Definition;
+pub use indexes::ProtobufChoice;
+use indexes::Reading;
 use ottla_lean::SortedMap;
 use prost_types::field_descriptor_proto::Type;
 pub(crate) use schema::Schema;
@@ -30,9 +32,16 @@ use crate::{
     json::Json,
 };
 
-pub(crate) fn decode(schema: &Schema, payload: &[u8], json: &mut Json) -> Result<(), Invalid> {
-    let (message, bytes) = indexes::read(schema, payload)?;
-    Decoder { schema, json, budget: Budget::new() }.message(message, &[Entry::of(Value::Bytes(bytes))], 0)
+/// Returns a warning if the payload may be another message.
+pub(crate) fn decode(
+    schema: &Schema,
+    payload: &[u8],
+    choice: &ProtobufChoice,
+    json: &mut Json,
+) -> Result<Option<String>, Invalid> {
+    let Reading { message, bytes, ambiguity } = indexes::read(schema, payload, choice)?;
+    Decoder { schema, json, budget: Budget::new() }.message(message, &[Entry::of(Value::Bytes(bytes))], 0)?;
+    Ok(ambiguity)
 }
 
 struct Decoder<'a> {

@@ -12,21 +12,38 @@ use crate::{
     mismatch::Mismatch,
 };
 
+/// How well a record fits a message, from worst to best.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Fit {
+    Not,
+    WithUnknownFields,
+    Exactly,
+}
+
 pub(super) fn record(schema: &Schema, message: &Message, bytes: &[u8]) -> Result<(), Mismatch> {
-    Validator { schema, budget: Budget::new() }.message(message, bytes, 0)
+    Validator { schema, budget: &mut Budget::new(), fit: Fit::Exactly }.message(message, bytes, 0)
+}
+
+pub(super) fn fit(schema: &Schema, message: &Message, bytes: &[u8], budget: &mut Budget) -> Fit {
+    let mut validator = Validator { schema, budget, fit: Fit::Exactly };
+    if validator.message(message, bytes, 0).is_ok() { validator.fit } else { Fit::Not }
 }
 
 struct Validator<'a> {
     schema: &'a Schema,
-    budget: Budget,
+    budget: &'a mut Budget,
+    fit: Fit,
 }
 
 impl Validator<'_> {
     fn message(&mut self, message: &Message, bytes: &[u8], depth: usize) -> Result<(), Mismatch> {
         let (mut input, depth, mut required) = (Input(bytes), deeper(depth)?, SortedSet::new());
         while let Some(tag) = input.0.first() {
-            let (number, value) = next_field(&mut input, &mut self.budget)?;
-            let Some(field) = message.numbered(number) else { continue };
+            let (number, value) = next_field(&mut input, self.budget)?;
+            let Some(field) = message.numbered(number) else {
+                self.fit = Fit::WithUnknownFields;
+                continue;
+            };
             self.field(field, value, tag & 7 == 3, depth).map_err(|it| it.within(&field.name))?;
             if field.is_required {
                 required.insert(number);

@@ -2,7 +2,7 @@
 
 use super::{
     Decoder,
-    schema::Message,
+    schema::{Message, camel_case},
     wire::{Entries, Entry, MISMATCH, Value},
 };
 use crate::{error::Invalid, input::utf8, readable};
@@ -31,7 +31,7 @@ impl Decoder<'_> {
             (Some(Form::Timestamp), _) => readable::timestamp(entries.integer(1)?, entries.integer(2)?),
             (Some(Form::Duration), _) => readable::duration(entries.integer(1)?, entries.integer(2)?),
             (Some(Form::Decimal), _) => readable::decimal(entries.bytes(1)?, entries.integer(3)?),
-            (Some(Form::FieldMask), _) => Some(paths(entries.get(1))?),
+            (Some(Form::FieldMask), _) => mask_text(entries.get(1))?,
             (Some(Form::Any), _) => return self.any(entries, depth).map(|()| true),
             (Some(Form::Wrapper), [field]) => {
                 return self.field(field, entries.get(field.number), depth).map(|()| true);
@@ -93,10 +93,20 @@ pub(super) fn form(message: &Message) -> Option<Form> {
     })
 }
 
-fn paths(entries: &[Entry<'_>]) -> Result<String, Invalid> {
+/// The stored form of a path that the JSON of a field mask has in lower camel case.
+pub(super) fn snake_case(path: &str) -> String {
+    let letters = |it: char| [it.is_ascii_uppercase().then_some('_'), Some(it.to_ascii_lowercase())];
+    path.chars().flat_map(letters).flatten().collect()
+}
+
+/// `None` if the text would be read as other paths.
+fn mask_text(entries: &[Entry<'_>]) -> Result<Option<String>, Invalid> {
     let paths = entries.iter().map(|it| match it.value {
         Value::Bytes(path) => utf8(path),
         _ => Err(MISMATCH.into()),
     });
-    Ok(paths.collect::<Result<Vec<_>, _>>()?.join(","))
+    let paths = paths.collect::<Result<Vec<_>, _>>()?;
+    let text = camel_case(&paths.join(","));
+    let is_exact = !paths.contains(&"") && snake_case(&text).split_terminator(',').eq(paths);
+    Ok(is_exact.then_some(text))
 }

@@ -26,7 +26,7 @@ fn an_integer_of_eight_bytes_names_no_schema() {
     for (integer, requests) in [(1994_i64, 0), (1_772_366_400_000, 2)] {
         let bytes = integer.to_be_bytes();
         assert_eq!(mock.client().decode(&bytes).unwrap(), None);
-        let decode = |it| shared.decode(it, 100, &mut Duration::from_secs(60)).unwrap();
+        let decode = |it| shared.decode(it, &Default::default(), 100, &mut Duration::from_secs(60)).unwrap();
         assert!(Framed::of(&bytes, None).and_then(decode).is_none());
         assert_eq!(mock.requests().len(), requests);
     }
@@ -92,7 +92,14 @@ fn dropping_a_shared_registry_ends_its_request() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let registry = SharedRegistry::new(&url, Options::default()).unwrap();
-    registry.decode(Framed::of(&[0, 0, 0, 0, 1], None).unwrap(), 100, &mut Duration::default()).unwrap_err();
+    registry
+        .decode(
+            Framed::of(&[0, 0, 0, 0, 1], None).unwrap(),
+            &Default::default(),
+            100,
+            &mut Duration::default(),
+        )
+        .unwrap_err();
     let mut stream = listener.accept().unwrap().0;
     // The request itself would time out later.
     stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ottla_client::{Admin, consumer::Record};
-use ottla_schema::{Framed, Part, Registry};
+use ottla_schema::{Framed, Part, ProtobufChoice, Registry};
 use ottla_search::{Encoding, export::Decoded};
 
 use super::{Flags, schemas::BrokerSchemas, template::Template};
@@ -16,7 +16,7 @@ use crate::{
     terminal,
 };
 
-/// How many undecodable keys and values are reported.
+/// How many undecodable keys and values are reported, and how many kinds of ambiguous ones.
 const REPORTS_MAX: u64 = 10;
 
 /// Decodes the parts of records that are printed or searched.
@@ -31,6 +31,9 @@ pub struct Decoder<'a> {
     /// `None` leaves the choice to the registry.
     key: Option<Encoding>,
     value: Option<Encoding>,
+    protobuf_as: ProtobufChoice,
+    /// The warnings that were printed.
+    ambiguities: Vec<String>,
     faults: u64,
 }
 
@@ -51,6 +54,8 @@ impl<'a> Decoder<'a> {
             } else {
                 Some(Encoding::Raw)
             },
+            protobuf_as: flags.protobuf_as.clone().unwrap_or_default(),
+            ambiguities: Vec::new(),
             faults: 0,
         })
     }
@@ -85,7 +90,10 @@ impl<'a> Decoder<'a> {
         };
         let decoded =
             match (encoding, matches!(encoding, None | Some(Encoding::Schema)).then(framed).flatten()) {
-                (_, Some(framed)) => self.with_schema(record, part, framed, encoding.is_some())?,
+                (_, Some(framed)) => {
+                    let decoded = self.with_schema(record, part, framed, encoding.is_some())?;
+                    decoded.map(|it| Some(self.json_with_warning(record, part, it?)))
+                }
                 (None | Some(Encoding::Raw), _) => return Ok(None),
                 (Some(encoding), _) => encoding.show(bytes).map(|(text, is_json)| {
                     Some(if is_json || self.context.format != Format::Json {
@@ -105,9 +113,9 @@ impl<'a> Decoder<'a> {
         part: Part,
         framed: Framed<'_>,
         is_demanded: bool,
-    ) -> Result<Result<Option<String>, String>> {
+    ) -> Result<Result<Option<ottla_schema::Decoded>, String>> {
         if let Some(registry) = &mut self.registry {
-            return match registry.decode_framed(framed) {
+            return match registry.decode_framed(framed, &self.protobuf_as) {
                 Err(error) if error.is_about_record() => Ok(Err(error.to_string())),
                 decoded => decoded.map(Ok).map_err(Failure::other),
             };
@@ -120,14 +128,29 @@ impl<'a> Decoder<'a> {
         let hint = |failure: Failure| {
             failure.hint(format!("--{}-as raw reads the records without their schema.", part.name()))
         };
-        Ok(schemas.decode(framed).map_err(hint)?.map(Some))
+        Ok(schemas.decode(framed, &self.protobuf_as).map_err(hint)?.map(Some))
+    }
+
+    /// Warns once of each kind of ambiguity.
+    fn json_with_warning(&mut self, record: &Record, part: Part, decoded: ottla_schema::Decoded) -> String {
+        if let Some(why) = decoded.ambiguity.filter(|it| !self.ambiguities.contains(it))
+            && self.ambiguities.len() < REPORTS_MAX as usize
+        {
+            terminal::note(&format!(
+                "Warning: the {} in {} is ambiguous: {why}.",
+                part.name(),
+                place(record)
+            ));
+            terminal::note("  More records of this kind are not reported.");
+            self.ambiguities.push(why);
+        }
+        decoded.json
     }
 
     fn report(&mut self, record: &Record, name: &str, fault: &str) {
         self.faults += 1;
         if self.faults <= REPORTS_MAX {
-            let scope = format!("{}-{} at offset {}", record.topic(), record.partition(), record.offset());
-            let failure = Failure::other(format!("the {name} in {scope}: {fault}"));
+            let failure = Failure::other(format!("the {name} in {}: {fault}", place(record)));
             self.context
                 .fail(failure.hint(format!("It is printed as it is. --{name}-as hex shows its bytes.")));
         } else if self.faults == REPORTS_MAX + 1 {
@@ -139,4 +162,8 @@ impl<'a> Decoder<'a> {
 /// Reads the types of `--key-as` and `--value-as`, and lists them in the help.
 pub fn encodings() -> impl TypedValueParser<Value = Encoding> {
     PossibleValuesParser::new(Encoding::ALL.map(|it| it.0)).try_map(|word| word.parse())
+}
+
+fn place(record: &Record) -> String {
+    format!("{}-{} at offset {}", record.topic(), record.partition(), record.offset())
 }

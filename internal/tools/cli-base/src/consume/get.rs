@@ -7,6 +7,7 @@ use std::{ops::Range, slice};
 
 use ottla_client::{Admin, consumer::Record};
 use ottla_lean::boxed;
+use ottla_schema::ProtobufChoice;
 use ottla_search::{Encoding, Key, STRAY_KEY_WARNING};
 
 use super::{Sink, decode, output::Output, read_all, template::Template};
@@ -45,6 +46,9 @@ pub struct Flags {
     /// How to show the value
     #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
     value_as: Option<Encoding>,
+    /// How to read ambiguous Protobuf records: java or python for their writer, or a message's name for KafkaJS
+    #[arg(long, value_name = "CHOICE")]
+    protobuf_as: Option<ProtobufChoice>,
     /// Decode with the schemas of this registry [default: the property schema.registry.url, or the broker's registry]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
@@ -76,9 +80,17 @@ impl Sink for Last<'_> {
 /// Prints the last committed record of a key. A missing or deleted key is a failure.
 #[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
-    let Flags { topic, key: text, partition, format, key_as, value_as, schema_registry } = flags;
+    let Flags { topic, key: text, partition, format, key_as, value_as, protobuf_as, schema_registry } = flags;
     let key = Key::parse(&text, key_as.unwrap_or(Encoding::Raw)).map_err(Failure::usage)?;
-    let shape = super::Flags { format, key_as, value_as, schema_registry, quiet: true, ..Default::default() };
+    let shape = super::Flags {
+        format,
+        key_as,
+        value_as,
+        protobuf_as,
+        schema_registry,
+        quiet: true,
+        ..Default::default()
+    };
     let mut output = Output::new(&shape, context)?;
     let admin = context.admin().await?;
     output.decoder.connect(&admin);

@@ -24,6 +24,7 @@ use ottla_client::{
 };
 use ottla_lean::boxed;
 
+use ottla_schema::ProtobufChoice;
 use ottla_search::Encoding;
 
 use self::{output::Output, source::Source, template::Template};
@@ -103,6 +104,9 @@ pub struct Flags {
     /// How to show values
     #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
     value_as: Option<Encoding>,
+    /// How to read ambiguous Protobuf records: java or python for their writer, or a message's name for KafkaJS
+    #[arg(long, value_name = "CHOICE")]
+    protobuf_as: Option<ProtobufChoice>,
     /// Decode with the schemas of this registry [default: the property schema.registry.url, or the broker's registry]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_client::Admin;
-use ottla_schema::{Definition, Framed, Part, SchemaName, path_segment};
+use ottla_schema::{Decoded, Definition, Framed, Part, ProtobufChoice, SchemaName, path_segment};
 use serde::Deserialize;
 
 use crate::{
@@ -73,7 +73,7 @@ impl BrokerSchemas {
     }
 
     /// Decodes with a schema of any subject. The inner error is about this record.
-    pub fn decode(&mut self, framed: Framed<'_>) -> Result<Result<String, String>> {
+    pub fn decode(&mut self, framed: Framed<'_>, choice: &ProtobufChoice) -> Result<Result<Decoded, String>> {
         let name = framed.name;
         if !self.definitions.contains_key(&name) {
             let definition = match self.registry.find::<Schema>(&name.path())? {
@@ -87,7 +87,7 @@ impl BrokerSchemas {
             self.definitions.insert(name, definition);
         }
         let definition = self.definitions[&name].as_ref().map_err(Clone::clone);
-        let decoded = definition.and_then(|it| it.decode(&framed.payload(), usize::MAX));
+        let decoded = definition.and_then(|it| it.decode_as(&framed.payload(), choice, usize::MAX));
         Ok(decoded.map_err(|why| format!("cannot decode the record with schema {name}: {why}")))
     }
 

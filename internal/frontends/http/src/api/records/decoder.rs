@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_budget::{Budget, Reservation};
 use ottla_records::Record;
-use ottla_schema::{Framed, Part, SchemaName};
+use ottla_schema::{Framed, Part, ProtobufChoice, SchemaName};
 use ottla_search::{Encoding, Host, Scope};
 
 use super::own_schemas::OwnSchemas;
@@ -31,6 +31,7 @@ pub(super) struct UsedSchema {
     pub(super) format: &'static str,
     /// Whether it is from the broker's registry.
     pub(super) is_own: bool,
+    pub(super) ambiguity: Option<String>,
 }
 
 /// The decoding of one search, and the memory for its work on one record.
@@ -42,12 +43,15 @@ pub(super) struct Decoder {
     /// `None` leaves the choice to the registry.
     pub(super) key_as: Option<Encoding>,
     value_as: Option<Encoding>,
+    protobuf_as: ProtobufChoice,
     patience: Duration,
     memory: Budget,
     for_decoding: WorkMemory,
     for_matching: WorkMemory,
     /// Why the search may have missed records.
     pub(super) failure: Option<String>,
+    /// The warning about the first record that may be another Protobuf message.
+    pub(super) ambiguity: Option<String>,
     /// Whether a record has needed too much memory, or could not be parsed. The caller resets them.
     pub(super) lacks_memory: bool,
     pub(super) is_unparsed: bool,
@@ -66,6 +70,7 @@ impl Decoder {
         schemas: Schemas,
         own: OwnSchemas,
         [key_as, value_as]: [Option<Encoding>; 2],
+        protobuf_as: ProtobufChoice,
         memory: Budget,
     ) -> Self {
         let failure = schemas.registry.as_ref().err().map(without_schema);
@@ -75,11 +80,13 @@ impl Decoder {
             headers: [None, None],
             key_as,
             value_as,
+            protobuf_as,
             patience: PATIENCE,
             memory,
             for_decoding: WorkMemory::default(),
             for_matching: WorkMemory::default(),
             failure,
+            ambiguity: None,
             lacks_memory: false,
             is_unparsed: false,
         }
@@ -169,20 +176,19 @@ impl Decoder {
             error.to_string()
         });
         Some(definition.and_then(|it| {
-            let text = it.decode(&framed.payload(), self.schemas.json_bytes_max);
-            let text = text.map_err(|why| format!("cannot decode the record with schema {id}: {why}"))?;
-            let schema = UsedSchema { name: SchemaName::Id(id), format: it.format().name(), is_own: true };
-            Ok(Decoded { text, is_json: true, schema: Some(schema) })
+            let decoded = it.decode_as(&framed.payload(), &self.protobuf_as, self.schemas.json_bytes_max);
+            let decoded =
+                decoded.map_err(|why| format!("cannot decode the record with schema {id}: {why}"))?;
+            Ok(self.accept(decoded, SchemaName::Id(id), true))
         }))
     }
 
     fn with_other_registry(&mut self, framed: Framed<'_>) -> Option<Result<Decoded, String>> {
         let registry = self.schemas.registry.as_ref().ok()?.as_ref()?;
-        Some(match registry.decode(framed, self.schemas.json_bytes_max, &mut self.patience).transpose()? {
-            Ok(it) => {
-                let schema = UsedSchema { name: framed.name, format: it.format, is_own: false };
-                Ok(Decoded { text: it.json, is_json: true, schema: Some(schema) })
-            }
+        let decoded =
+            registry.decode(framed, &self.protobuf_as, self.schemas.json_bytes_max, &mut self.patience);
+        Some(match decoded.transpose()? {
+            Ok(it) => Ok(self.accept(it, framed.name, false)),
             Err(error) => {
                 if !error.is_about_record() {
                     self.failure = Some(without_schema(&error));
@@ -190,6 +196,15 @@ impl Decoder {
                 Err(error.to_string())
             }
         })
+    }
+
+    fn accept(&mut self, decoded: ottla_schema::Decoded, name: SchemaName, is_own: bool) -> Decoded {
+        let ottla_schema::Decoded { format, json, ambiguity } = decoded;
+        if let Some(why) = &ambiguity {
+            self.ambiguity.get_or_insert_with(|| format!("at least one record is ambiguous: {why}"));
+        }
+        let schema = UsedSchema { name, format: format.name(), is_own, ambiguity };
+        Decoded { text: json, is_json: true, schema: Some(schema) }
     }
 }
 

@@ -156,7 +156,8 @@ impl Line {
                 is_cut |= decoded.text.len() > self.data_max;
                 self.text("decoded", &decoded.text)?;
                 self.matches(scope, &decoded.text, judge)?;
-                if let Some(UsedSchema { name, format, is_own }) = decoded.schema {
+                if let Some(UsedSchema { name, format, is_own, ambiguity }) = decoded.schema {
+                    ambiguity.map_or(Ok(()), |it| self.text("decode_warning", &it))?;
                     match name {
                         SchemaName::Id(_) => write!(self, r#","schema":{{"id":{name}"#)?,
                         SchemaName::Guid(_) => write!(self, r#","schema":{{"guid":"{name}""#)?,

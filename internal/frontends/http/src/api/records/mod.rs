@@ -98,6 +98,7 @@ async fn answer(request: Request, purpose: Purpose) -> Answer {
         searches.schemas.clone(),
         OwnSchemas::new(&request, &topic),
         options::encodings(&request.query)?,
+        options::protobuf_choice(&request.query)?,
         request.broker().memory().clone(),
     );
     let source = Source::open(request, &topic, &mut options, purpose).await?;

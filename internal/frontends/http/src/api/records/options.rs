@@ -4,6 +4,7 @@ use std::{fmt::Write, str::FromStr};
 
 use ottla_engine::{Topic, read::Isolation};
 use ottla_records::{TimestampMs, TopicId};
+use ottla_schema::ProtobufChoice;
 use ottla_search::{Case, Encoding, Key, Pattern, Scope};
 
 use crate::{partitions, reply::Error, request::Query};
@@ -80,6 +81,7 @@ impl Options {
                 "any",
                 "key_as",
                 "value_as",
+                "protobuf_as",
                 "partition",
                 "offset",
                 "time",
@@ -91,8 +93,10 @@ impl Options {
                 "full",
                 "format",
             ],
-            Purpose::LastValue => &["key", "key_as", "value_as", "partition", "uncommitted", "full"],
-            Purpose::Analysis => &["key_as", "partition", "time"],
+            Purpose::LastValue => {
+                &["key", "key_as", "value_as", "protobuf_as", "partition", "uncommitted", "full"]
+            }
+            Purpose::Analysis => &["key_as", "protobuf_as", "partition", "time"],
         })?;
         let flag = |name| query.value::<bool>(name).map(Option::unwrap_or_default);
         let (follows, partition) = (flag("follow")?, query.value("partition")?);
@@ -198,6 +202,10 @@ impl Format {
 /// The types of keys and of values.
 pub(super) fn encodings(query: &Query) -> Result<[Option<Encoding>; 2], Error> {
     Ok([parsed(query, "key_as")?, parsed(query, "value_as")?])
+}
+
+pub(super) fn protobuf_choice(query: &Query) -> Result<ProtobufChoice, Error> {
+    parsed(query, "protobuf_as").map(Option::unwrap_or_default)
 }
 
 fn with_key(query: &Query) -> Result<ottla_search::Query, Error> {

@@ -265,6 +265,8 @@ impl Search {
                 format!("open transactions hide up to {hidden} of the newest records, the first in partition {partition}")
             }),
             self.judge.decoder.failure.clone(),
+            // A warning would make a file fail.
+            self.judge.decoder.ambiguity.clone().filter(|_| !self.options.format.is_file()),
             self.judge.too_large.map(|(partition, offset)| {
                 format!("some records were not searched in full, {LARGER}, the first at offset {offset} of partition {partition}")
             }),
