@@ -7,8 +7,9 @@ pub(crate) const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
 pub(crate) const VALUES: &str = "confluent.value.schema.validation";
 pub(crate) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
 pub(crate) const PAYLOADS: &str = "schema.validation.payload";
+pub(crate) const FORMATS: &str = "schema.validation.formats";
 /// Apache Kafka has none of these.
-pub const VALIDATION_SETTINGS: [&str; 5] = [KEYS, KEY_STRATEGY, VALUES, VALUE_STRATEGY, PAYLOADS];
+pub const VALIDATION_SETTINGS: [&str; 6] = [KEYS, KEY_STRATEGY, VALUES, VALUE_STRATEGY, PAYLOADS, FORMATS];
 
 pub(crate) const BY_TOPIC: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 const BY_RECORD: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
@@ -22,6 +23,8 @@ pub struct Validation {
     pub values: Option<SubjectStrategy>,
     /// Whether the bytes after the id must fit the schema.
     pub reads_payloads: bool,
+    /// Whether that includes the keyword `format` of JSON Schema.
+    pub checks_formats: bool,
 }
 
 /// The names from which producers build a subject.
@@ -46,6 +49,8 @@ impl Validation {
         };
         let keys = settings.boolean(KEYS).then(|| strategy(KEY_STRATEGY));
         let values = settings.boolean(VALUES).then(|| strategy(VALUE_STRATEGY));
-        keys.or(values).map(|_| Self { keys, values, reads_payloads: settings.boolean(PAYLOADS) })
+        let checks_formats = settings.boolean(FORMATS);
+        let reads_payloads = checks_formats || settings.boolean(PAYLOADS);
+        keys.or(values).map(|_| Self { keys, values, reads_payloads, checks_formats })
     }
 }

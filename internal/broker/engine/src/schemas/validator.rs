@@ -76,6 +76,7 @@ struct Rule {
     part: Part,
     strategy: SubjectStrategy,
     reads_payloads: bool,
+    checks_formats: bool,
     /// Accepted schemas with their ids.
     known: Vec<(SchemaName, i32)>,
     /// The ids that are in the subject with the name of their record.
@@ -221,6 +222,7 @@ impl Rule {
                 part,
                 strategy,
                 reads_payloads,
+                checks_formats: validation?.checks_formats,
                 known: Vec::new(),
                 named: SortedSet::new(),
                 parsed: Vec::new(),
@@ -327,6 +329,7 @@ impl Rule {
                 Err(format!("the header {} lacks the message indexes", self.part.header()))
             }
             (Format::Protobuf, Some(_)) => definition.validate(&reference.payload()),
+            _ if self.checks_formats => definition.validate_with_formats(reference.data),
             _ => definition.validate(reference.data),
         };
         self.parsed.truncate(PARSED_MAX - 1);

@@ -225,6 +225,10 @@ pub static TOPIC: &[Setting] = &[
         "The broker passes each record on to this topic [at the time](../use/schedules.md) in its header \
          `deliver-at` or `deliver-after`. Setting it needs the permission to write to that topic, and to read this one.",
     ),
+    topic(validation::FORMATS, Kind::Boolean, "false").doc(
+        "Whether [validated](../use/schema-validation.md) keys and values must also fit each `format` of their JSON \
+         Schemas. It implies `schema.validation.payload`.",
+    ),
     topic(validation::PAYLOADS, Kind::Boolean, "false").doc(
         "Whether [validated](../use/schema-validation.md) keys and values must also fit their schemas. It has no \
          effect without `confluent.key.schema.validation` or `confluent.value.schema.validation`.",

@@ -176,6 +176,18 @@ fn a_header_may_name_the_schema_and_the_message() {
 }
 
 #[test]
+fn formats_are_checked_on_request() {
+    let (broker, ref mut client, _) = start(&[]);
+    let formats = ("schema.validation.formats", "true");
+    for (name, setting, expected) in [("loose", PAYLOADS, Ok(())), ("exact", formats, Err("date"))] {
+        broker.register(&format!("{name}-value"), "JSON", r#"{"type":"string","format":"date"}"#);
+        let topic = &create_with(client, name, 1, &[IDS, setting]);
+        check(client, topic, batch(&["\0\0\0\0\x03\"2024-02-29\""]), Ok(()));
+        check(client, topic, batch(&["\0\0\0\0\x03\"soon\""]), expected);
+    }
+}
+
+#[test]
 fn large_json_gets_its_memory() {
     let (broker, ref mut client, _) = start(&[]);
     broker.register("j-value", "JSON", r#"{"type":"object","required":["item"]}"#);
