@@ -6,14 +6,13 @@ use ottla_schema::{Definition, Direction, Steps, TooCostly};
 
 use crate::{
     Error, Registry,
+    config::{self, LEVEL_FIELD},
     error::Code,
     index::{Index, Version},
     parsing::invalid,
     rows::Schema,
 };
 
-/// The field of a configuration that has the level.
-pub(crate) const LEVEL_FIELD: &str = "compatibilityLevel";
 /// The comparisons with all versions together may take this many steps.
 const STEPS_MAX: u64 = 20 * Steps::MAX;
 
@@ -53,11 +52,12 @@ impl Level {
         self.name.ends_with("_TRANSITIVE")
     }
 
-    fn compare(self, new: &Definition, old: &Definition) -> Comparison {
+    fn compare(self, new: &Definition, old: &Definition, is_lenient: bool) -> Comparison {
+        let differences = if is_lenient { Definition::lenient_differences } else { Definition::differences };
         let (mut reasons, mut used) = (Vec::new(), 0);
         for direction in self.directions {
             let mut steps = Steps::default();
-            for reason in new.differences(old, *direction, &mut steps)?.iter().map(ToString::to_string) {
+            for reason in differences(new, old, *direction, &mut steps)?.iter().map(ToString::to_string) {
                 if !reasons.contains(&reason) {
                     reasons.push(reason);
                 }
@@ -90,6 +90,7 @@ impl Registry {
             return Ok(Vec::new());
         }
         let new = Arc::new(self.parse(&self.turn().await?, schema).await?.map_err(|why| invalid(&why))?);
+        let is_lenient = config::is_lenient(&self.index(), subject);
         let mut steps = 0;
         for Version { number, id, .. } in versions {
             let cannot_compare = |why: &str| {
@@ -101,7 +102,8 @@ impl Registry {
                 Err(error) if !error.is_temporary() => return Err(cannot_compare(&error.to_string())),
                 old => (new.clone(), old?),
             };
-            let compared = self.turn().await?.run(Box::new(move || level.compare(&new, &old))).await?;
+            let compared =
+                self.turn().await?.run(Box::new(move || level.compare(&new, &old, is_lenient))).await?;
             let (reasons, used) = compared
                 .ok()
                 .filter(|_| steps <= STEPS_MAX)

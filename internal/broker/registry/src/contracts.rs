@@ -2,7 +2,10 @@
 
 use serde_json::Value;
 
-use crate::{index::Index, rows::Schema};
+use crate::{
+    index::Index,
+    rows::{RULE_LISTS, Schema},
+};
 
 /// The property in which Confluent's tools repeat the number of a version. Their deserializers trust it.
 const VERSION_PROPERTY: &str = "confluent:version";
@@ -49,6 +52,11 @@ impl Schema {
         }
         remove_empty_fields(&mut metadata);
         Some(metadata).filter(|it| it.as_object().is_some_and(|fields| !fields.is_empty()))
+    }
+
+    pub(crate) fn has_rule(&self, kind: &str) -> bool {
+        let lists = RULE_LISTS.iter().filter_map(|list| self.rule_set.as_ref()?[list].as_array());
+        lists.flatten().any(|rule| rule["type"] == kind)
     }
 
     pub(crate) fn property(&self, name: &str) -> Option<&str> {

@@ -137,6 +137,12 @@ impl Index {
         self.settings.get(subject).map(|(settings, _)| settings)
     }
 
+    /// The subjects that have a mode of their own.
+    pub(crate) fn with_own_mode(&self) -> impl Iterator<Item = (&str, &SettingsHead)> {
+        let all = self.settings.iter().map(|(subject, (settings, _))| (subject.as_str(), settings));
+        all.filter(|(subject, settings)| *subject != GLOBAL && settings.mode.is_some())
+    }
+
     /// A field of the subject's configuration, or else of the registry's.
     pub(crate) fn config(&self, subject: &str, field: &str) -> Option<&Value> {
         [subject, GLOBAL].into_iter().find_map(|owner| self.settings(owner)?.config.get(field))

@@ -7,10 +7,12 @@
 //!
 //! Modules:
 //! - `routes` answers the calls. A new schema passes `parsing`, `identity`, `compatibility` and `registration`.
+//! - `config` knows the fields of a configuration, and `warnings` says what stays unchecked.
 //! - `registry` commits changes as `rows`, and keeps the `index` and the `cache`.
 
 mod cache;
 mod compatibility;
+mod config;
 mod contracts;
 mod deletion;
 mod digest;
@@ -24,6 +26,7 @@ mod routes;
 pub mod rows;
 #[cfg(test)]
 mod tests;
+mod warnings;
 mod weight;
 
 pub use digest::Digest;

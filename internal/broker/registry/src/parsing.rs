@@ -18,6 +18,8 @@ pub(crate) struct Candidate {
     pub(crate) schema: Schema,
     pub(crate) identity: Identity,
     pub(crate) is_normalized: bool,
+    /// Why clients could not use it.
+    pub(crate) flaw: Option<String>,
 }
 
 /// The right to use the worker.
@@ -92,6 +94,7 @@ impl Registry {
             let parsed = Definition::parse(schema.schema_type, &schema.schema, &imports)?;
             let (text, canonical, normal_text) =
                 (parsed.text().to_owned(), parsed.canonical(), parsed.normalized());
+            let flaw = parsed.check_new().err();
             drop(parsed);
             // Qualified names can make the text longer than a schema may be. It then stays as it is.
             let (normal_text, normal) = match Definition::parse(schema.schema_type, &normal_text, &imports) {
@@ -100,7 +103,7 @@ impl Registry {
             };
             schema.schema = if normalize { normal_text } else { text };
             let identity = schema.identity(if normalize { &normal } else { &canonical }, &normal);
-            Ok(Candidate { schema, identity, is_normalized: normalize })
+            Ok(Candidate { schema, identity, is_normalized: normalize, flaw })
         };
         turn.run(Box::new(work)).await
     }

@@ -7,6 +7,7 @@ use ottla_storage::SchemaChange;
 
 use crate::{
     Digest, Error, Registry,
+    config::VALIDATE_FIELD,
     error::Code,
     index::{Index, LATEST, Version},
     parsing::{Candidate, invalid},
@@ -21,6 +22,10 @@ pub(crate) struct Submission {
     pub(crate) subject: String,
     pub(crate) schema: Schema,
     pub(crate) normalize: bool,
+    /// Whether the comparison with earlier versions is left out.
+    pub(crate) is_forced: bool,
+    /// Whether the client asks for a change of tags, which this registry lacks.
+    pub(crate) changes_tags: bool,
     pub(crate) version: Option<i32>,
     /// Only an import has these three.
     pub(crate) id: Option<i32>,
@@ -163,7 +168,11 @@ impl Registry {
             Lookup::New(candidate) => (&*submission.subject, candidate),
         };
         let number = check_new_version(&self.index(), submission)?;
-        let reasons = self.incompatibilities(subject, &candidate.schema, None).await?;
+        candidate.check_new(&self.index(), subject)?;
+        let reasons = match submission.is_forced {
+            true => Vec::new(),
+            false => self.incompatibilities(subject, &candidate.schema, None).await?,
+        };
         if !reasons.is_empty() {
             return Err(Code::Incompatible.because(format!(
                 "the schema is incompatible with an earlier schema for subject \"{subject}\": {}",
@@ -247,6 +256,17 @@ impl Registry {
 }
 
 impl Candidate {
+    /// A flaw stops only a schema that no subject has yet, so that running producers go on.
+    pub(crate) fn check_new(&self, index: &Index, subject: &str) -> Result<(), Error> {
+        let Some(flaw) = &self.flaw else { return Ok(()) };
+        if index.config(subject, VALIDATE_FIELD) == Some(&false.into()) || !self.ids(index).is_empty() {
+            return Ok(());
+        }
+        Err(invalid(&format!(
+            "{flaw} (\"{VALIDATE_FIELD}\": false in the configuration turns this check off)"
+        )))
+    }
+
     /// The ids that this schema has already.
     fn ids(&self, index: &Index) -> Vec<i32> {
         match self.is_normalized {

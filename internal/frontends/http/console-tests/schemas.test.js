@@ -57,3 +57,13 @@ scenario("a message leads to its schema, its subject and the differences between
   await user.clicks("shop/size");
   await user.sees('"symbols": [ "S", "L" ]');
 });
+
+scenario("a version warns of a risky change", async (user) => {
+  for (const logicalType of ["timestamp-millis", "timestamp-micros"]) {
+    await register("times", order({ name: "at", type: { type: "long", logicalType } }));
+  }
+  await user.opens("schemas");
+  await user.fills({ "Search subjects": "times" });
+  await user.clicks("times");
+  await user.sees("Order.at:");
+});

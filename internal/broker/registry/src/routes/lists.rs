@@ -6,7 +6,13 @@ use serde_json::json;
 use tokio::task::yield_now;
 
 use super::{Action, Answer, Request, request::DEFAULT_CONTEXT};
-use crate::{Error, compatibility::Level, error::Code, index::LATEST, rows::to_json};
+use crate::{
+    Error,
+    compatibility::Level,
+    error::Code,
+    index::{LATEST, Version},
+    rows::to_json,
+};
 
 /// After this many subjects, a list releases the index and lets other tasks run.
 const SUBJECTS_PER_STEP: usize = 250;
@@ -55,15 +61,21 @@ impl Request<'_> {
         page.finish()
     }
 
+    /// There is only the default context.
+    pub(super) fn list_contexts(&self) -> Answer {
+        let prefix = self.parameter("contextPrefix");
+        self.list(&mut ["."].iter().filter(|it| it.starts_with(&*prefix)).map(to_json))
+    }
+
     pub(super) fn list_versions(&self, name: &str) -> Answer {
         let (subject, is_listed) = (self.subject(Action::Read, name)?, self.deletion_filter());
-        let index = self.registry.index();
-        index.version(&subject, LATEST, is_listed(true))?;
+        let (negates, index) = (self.flag("deletedAsNegative"), self.registry.index());
+        index.version(&subject, LATEST, negates || is_listed(true))?;
         self.list(
             &mut index
                 .versions(&subject, true)
-                .filter(|it| is_listed(it.is_deleted))
-                .map(|it| it.number.to_string()),
+                .filter(|it| negates || is_listed(it.is_deleted))
+                .map(|it| if negates && it.is_deleted { -it.number } else { it.number }.to_string()),
         )
     }
 
@@ -99,26 +111,40 @@ impl Request<'_> {
     pub(super) async fn list_schemas(&self) -> Answer {
         let (mut page, with_deleted, is_latest_only) =
             (self.page()?, self.flag("deleted"), self.flag("latestOnly"));
+        let rule_type = self.parameter("ruleType");
         let (_listing, mut after) = (self.registry.listing.lock().await, None);
         while page.to_take > 0
             && let Some(subjects) = self.next_subjects(&mut after).await
         {
             for subject in subjects {
-                let mut versions = match is_latest_only {
+                let versions = match is_latest_only {
                     true => Vec::from_iter(self.registry.index().version(&subject, LATEST, with_deleted)),
                     false => self.registry.index().versions(&subject, with_deleted).collect(),
                 };
-                versions.retain(|_| page.wants_next());
                 for version in versions {
-                    match self.version_json(&subject, version).await {
+                    match self.list_schema(&mut page, &subject, version, &rule_type).await {
                         // Somebody has just deleted it.
                         Err(error) if error.status() == 404 => {}
-                        json => page.push(&json?)?,
+                        listed => listed?,
                     }
                 }
             }
         }
         page.finish()
+    }
+
+    async fn list_schema(
+        &self,
+        page: &mut Page,
+        subject: &str,
+        version: Version,
+        rule_type: &str,
+    ) -> Result<(), Error> {
+        let is_listed = rule_type.is_empty() || self.registry.schema(version.id).await?.has_rule(rule_type);
+        if is_listed && page.wants_next() {
+            page.push(&self.version_json(subject, version).await?)?;
+        }
+        Ok(())
     }
 
     /// Some more subjects that begin with `subjectPrefix` and contain `search`, which is Ottla's own parameter. `None` at the end.

@@ -89,7 +89,7 @@ impl Request<'_> {
             && let Ok(id) = id.parse()
             && self.registry.may_read(self.caller, id)
         {
-            return self.schema_json(id, None).await;
+            return self.schema_json(id).await;
         }
         let caught_up = self.registry.catch_up().await;
         let _admitted = self.registry.admit(self.body).await;
@@ -99,15 +99,15 @@ impl Request<'_> {
     async fn route(&self, method: &str, path: &[&str]) -> Answer {
         match (method, path) {
             ("GET" | "POST", [""]) => Ok("{}".into()),
-            ("GET", ["contexts"]) => Ok(r#"["."]"#.into()),
+            ("GET", ["contexts"]) => self.list_contexts(),
             ("GET", ["schemas"]) => self.list_schemas().await,
             ("GET", ["schemas", "types"]) => Ok(r#"["JSON","PROTOBUF","AVRO"]"#.into()),
-            ("GET", ["schemas", "ids", id]) => self.schema_json(self.id(id)?, None).await,
+            ("GET", ["schemas", "ids", id]) => self.schema_json(self.id(id)?).await,
             ("GET", ["schemas", "ids", id, "schema"]) => self.schema_text(self.id(id)?).await,
             ("GET", ["schemas", "ids", id, "subjects"]) => self.subjects_of(self.id(id)?),
             ("GET", ["schemas", "ids", id, "versions"]) => self.versions_of(self.id(id)?),
             ("POST", ["schemas", "ids", id, "reserve"]) => self.reserve(id).await,
-            ("GET", ["schemas", "guids", guid]) => self.schema_json(self.id_of_guid(guid)?, None).await,
+            ("GET", ["schemas", "guids", guid]) => self.schema_json(self.id_of_guid(guid)?).await,
             ("GET", ["subjects"]) => self.list_subjects().await,
             ("POST", ["subjects", subject]) => self.look_up(subject).await,
             ("DELETE", ["subjects", subject]) => self.delete(subject, None).await,

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use ottla_schema::{Format, IMPORTS_MAX, SCHEMA_BYTES_MAX};
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Map, Value, value::RawValue};
 
 use super::{Action, Caller};
@@ -21,6 +21,8 @@ use crate::{
 const NAME_BYTES_MAX: usize = 1000;
 /// Subjects in the default context may have this prefix.
 pub(super) const DEFAULT_CONTEXT: &str = ":.:";
+/// The parameters of Confluent's registry that would add something to a schema's JSON.
+const WITHOUT_EFFECT: [&str; 5] = ["aliases", "associationType", "findTags", "lifecycle", "resourceType"];
 
 pub(super) struct Request<'a> {
     pub(super) registry: &'a Arc<Registry>,
@@ -43,6 +45,9 @@ struct SchemaBody<'a> {
     id: Option<i32>,
     guid: Option<String>,
     deleted: Option<bool>,
+    schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+    propagate_schema_tags: Option<bool>,
 }
 
 impl Request<'_> {
@@ -58,6 +63,19 @@ impl Request<'_> {
     /// Python's client writes `True`.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.parameter(name).eq_ignore_ascii_case("true")
+    }
+
+    /// A warning for each parameter that the JSON of a schema does not follow.
+    pub(super) fn ignored_parameters(&self) -> Vec<String> {
+        let is_among =
+            |name, values: &[&str]| values.iter().any(|it| self.parameter(name).eq_ignore_ascii_case(it));
+        let ignored = WITHOUT_EFFECT.into_iter().filter(|name| !is_among(*name, &["", "false"]));
+        let mut warnings =
+            Vec::from_iter(ignored.map(|it| format!("the parameter {it} has no effect in Ottla")));
+        if !is_among("format", &["", "default", "resolved", "serialized"]) {
+            warnings.push("this format has no effect: Ottla has only resolved and serialized".into());
+        }
+        warnings
     }
 
     pub(super) fn check(&self, action: Action, subject: &str) -> Result<(), Error> {
@@ -108,6 +126,13 @@ impl Request<'_> {
         Ok(Submission {
             normalize: self.flag("normalize")
                 || self.registry.index().config(&subject, "normalize") == Some(&true.into()),
+            // Whoever may set the level NONE gains nothing by this.
+            is_forced: self.flag("force") && self.caller.may(Action::Configure, &subject),
+            changes_tags: body.propagate_schema_tags == Some(true)
+                || [body.schema_tags_to_add, body.schema_tags_to_remove]
+                    .iter()
+                    .flatten()
+                    .any(|it| !it.is_empty()),
             subject,
             schema,
             version: body.version.filter(|it| *it > 0),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_lean::SortedSet;
 use ottla_schema::Format;
 use ottla_storage::SchemaKey;
 use serde::Serialize;
@@ -25,10 +26,12 @@ struct Described<'a> {
     schema: &'a Schema,
     #[serde(rename = "maxId", skip_serializing_if = "Option::is_none")]
     highest_id: Option<i32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
-pub(super) struct SubjectVersion<'a> {
+struct SubjectVersion<'a> {
     subject: &'a str,
     version: i32,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -45,19 +48,31 @@ impl Request<'_> {
         self.first_readable(&text.parse().map(|guid| self.registry.ids_of(guid)).unwrap_or_default(), text)
     }
 
-    pub(super) async fn schema_json(&self, id: i32, subject_version: Option<SubjectVersion<'_>>) -> Answer {
-        let schema = &*self.formatted(id).await?;
-        let guid = self.registry.index().identity(id)?.guid;
-        let highest_id = self.flag("fetchMaxId").then(|| self.registry.index().highest_id);
-        Ok(to_json(&Described { subject_version, id, guid, schema, highest_id }))
+    pub(super) async fn schema_json(&self, id: i32) -> Answer {
+        self.describe(id, None, Vec::new()).await
     }
 
     pub(super) async fn version_json(&self, subject: &str, version: Version) -> Answer {
-        self.schema_json(
-            version.id,
-            Some(SubjectVersion { subject, version: version.number, deleted: version.is_deleted }),
-        )
-        .await
+        self.describe(version.id, Some((subject, version)), Vec::new()).await
+    }
+
+    /// `warnings=true` is Ottla's own parameter. Serializers do not set it, so they do not wait for the parser.
+    pub(super) async fn describe(
+        &self,
+        id: i32,
+        place: Option<(&str, Version)>,
+        mut warnings: Vec<String>,
+    ) -> Answer {
+        let schema = &*self.formatted(id).await?;
+        let guid = self.registry.index().identity(id)?.guid;
+        let highest_id = self.flag("fetchMaxId").then(|| self.registry.index().highest_id);
+        warnings.extend(self.ignored_parameters());
+        if self.flag("warnings") {
+            warnings.extend(Box::pin(self.registry.warnings_of_stored(id, place)).await?);
+        }
+        let subject_version =
+            place.map(|(subject, it)| SubjectVersion { subject, version: it.number, deleted: it.is_deleted });
+        Ok(to_json(&Described { subject_version, id, guid, schema, highest_id, warnings }))
     }
 
     pub(super) async fn schema_text(&self, id: i32) -> Answer {
@@ -114,13 +129,32 @@ impl Request<'_> {
         )))
     }
 
-    /// With `format=serialized`, a Protobuf schema is its descriptor.
+    /// With `format=serialized`, a Protobuf schema is its descriptor. With `format=resolved`, an Avro schema contains its references.
     async fn formatted(&self, id: i32) -> Result<Arc<Schema>, Error> {
         let schema = self.registry.schema(id).await?;
-        if schema.schema_type != Format::Protobuf || self.parameter("format") != "serialized" {
-            return Ok(schema);
+        let format = self.parameter("format").to_ascii_lowercase();
+        let text = match (schema.schema_type, &*format) {
+            (Format::Protobuf, "serialized") => self.registry.definition(id).await?.serialized(),
+            (Format::Avro, "resolved") if !schema.references.is_empty() => {
+                Box::pin(self.resolved(id)).await?
+            }
+            _ => return Ok(schema),
+        };
+        Ok(Arc::new(Schema { schema: text.unwrap_or_default(), ..Schema::clone(&schema) }))
+    }
+
+    /// The caller must be allowed to read each direct and indirect reference. The parser has limited their number.
+    async fn resolved(&self, id: i32) -> Result<Option<String>, Error> {
+        let definition = self.registry.definition(id).await?;
+        let (mut pending, mut seen) = (vec![id], SortedSet::new());
+        while let Some(id) = pending.pop() {
+            for reference in &self.registry.schema(id).await?.references {
+                let id = self.registry.referenced_id(reference)?;
+                if seen.insert(id) {
+                    pending.push(self.first_readable(&[id], &id.to_string())?);
+                }
+            }
         }
-        let descriptor = self.registry.definition(id).await?.serialized().unwrap_or_default();
-        Ok(Arc::new(Schema { schema: descriptor, ..Schema::clone(&schema) }))
+        self.registry.turn().await?.run(Box::new(move || definition.resolved())).await
     }
 }

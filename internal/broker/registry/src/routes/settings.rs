@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{
     Action, Answer, Request, no_route,
@@ -10,7 +10,8 @@ use super::{
 };
 use crate::{
     Error,
-    compatibility::{LEVEL_FIELD, Level},
+    compatibility::Level,
+    config::{self, LEVEL_FIELD},
     contracts::CONTRACT_BYTES_MAX,
     error::Code,
     index::{GLOBAL, Index},
@@ -20,20 +21,6 @@ use crate::{
 
 /// The name of the level in a `PUT`.
 const NEW_LEVEL_FIELD: &str = "compatibility";
-/// The other fields of a configuration. The last four have no effect.
-const FIELDS: [&str; 11] = [
-    "alias",
-    "normalize",
-    "compatibilityGroup",
-    "defaultMetadata",
-    "overrideMetadata",
-    "defaultRuleSet",
-    "overrideRuleSet",
-    "compatibilityPolicy",
-    "validateFields",
-    "validateNewSchemas",
-    "validateRules",
-];
 
 impl Request<'_> {
     pub(super) async fn settings(&self, method: &str, kind: &str, subject: &str) -> Answer {
@@ -63,7 +50,14 @@ impl Request<'_> {
             {
                 self.registry.check_space(index)?;
             }
-            Ok(Planned { rows: vec![settings.row(subject)], answer })
+            let mut rows = vec![settings.row(subject)];
+            if (method, kind, subject) == ("DELETE", "mode", GLOBAL) && self.flag("recursive") {
+                for (subject, settings) in index.with_own_mode() {
+                    self.check(Action::Configure, subject)?;
+                    rows.push(SettingsHead { mode: None, ..settings.clone() }.row(subject));
+                }
+            }
+            Ok(Planned { rows, answer })
         };
         let answer = self.registry.change(&plan).await?;
         let change = if kind == "config" {
@@ -81,14 +75,18 @@ impl Request<'_> {
         let [new, read] = [NEW_LEVEL_FIELD, LEVEL_FIELD].map(|name| given.remove(name).filter(|it| it != ""));
         let level = new.or(read);
         settings.config.extend(given.clone());
+        let warnings = config::warnings(&given);
         // A misspelled name must not look like a success.
-        if level.is_some() || !FIELDS.iter().any(|name| given.contains_key(*name)) {
+        if level.is_some() || !config::has_known_field(&given) {
             let level = Level::named(level.as_ref().and_then(Value::as_str).unwrap_or_default())?.name;
             settings.config.insert(LEVEL_FIELD.into(), level.into());
             given.insert(NEW_LEVEL_FIELD.into(), level.into());
         }
         if to_json(&settings.config).len() > CONTRACT_BYTES_MAX {
             return Err(too_large_contract());
+        }
+        if !warnings.is_empty() {
+            given.insert("warnings".into(), warnings.into());
         }
         Ok(to_json(&given))
     }
@@ -117,10 +115,9 @@ impl Request<'_> {
 }
 
 fn describe_config(index: &Index, subject: &str, inherits: bool) -> Answer {
-    let own = |owner| index.settings(owner).map(|it| it.config.clone()).unwrap_or_default();
+    let own = || index.settings(subject).map(|it| it.config.clone()).unwrap_or_default();
     let inherits = inherits || subject == GLOBAL;
-    let mut config = if inherits { own(GLOBAL) } else { Map::new() };
-    config.extend(own(subject));
+    let mut config = if inherits { config::effective(index, subject) } else { own() };
     if config.is_empty() && !inherits {
         return Err(Code::NoSubjectConfig
             .because(format!("the subject '{subject}' has no level of compatibility of its own")));

@@ -27,7 +27,10 @@ impl Request<'_> {
             self.caller
                 .audit("registered a schema", &format!("{} version {}", submission.subject, version.number));
         }
-        self.version_json(&submission.subject, version).await
+        let warning = submission
+            .changes_tags
+            .then(|| "Ottla does not change tags; write them into the schema or its metadata".to_owned());
+        self.describe(version.id, Some((&submission.subject, version)), Vec::from_iter(warning)).await
     }
 
     pub(super) async fn look_up(&self, name: &str) -> Answer {
@@ -52,12 +55,22 @@ impl Request<'_> {
         };
         let candidate =
             registry.candidate(&registry.inherited(&submission).await?, submission.normalize).await?;
-        let schema = candidate.map_err(|why| invalid(&why))?.schema;
+        let candidate = candidate.map_err(|why| invalid(&why))?;
+        // The subject may have the schema without the metadata that it would now inherit.
+        if candidate.flaw.is_some()
+            && let Lookup::New(new) = registry.look_up(&submission, false).await?
+        {
+            new.check_new(&registry.index(), subject)?;
+        }
+        let schema = candidate.schema;
         let _changing = registry.changing.lock().await;
         let reasons = registry.incompatibilities(subject, &schema, only).await?;
         let mut answer = json!({ "is_compatible": reasons.is_empty() });
         if self.flag("verbose") {
             answer["messages"] = reasons.into();
+        }
+        if self.flag("warnings") {
+            answer["warnings"] = registry.warnings_of_new(subject, &schema, only).await?.into();
         }
         Ok(answer.to_string())
     }
@@ -92,10 +105,11 @@ impl Request<'_> {
 
     pub(super) fn referrers(&self, name: &str, number: &str) -> Answer {
         let (subject, version) = self.version(name, number)?;
-        let index = self.registry.index();
+        let (with_deleted, index) = (self.flag("deleted"), self.registry.index());
         let referrers = index.referrers(&subject).filter(|it| it.1 == version.number).map(|it| it.0);
-        let mut ids =
-            Vec::from_iter(referrers.filter(|id| index.uses(*id, "").any(|(_, it)| !it.is_deleted)));
+        let mut ids = Vec::from_iter(
+            referrers.filter(|id| index.uses(*id, "").any(|(_, it)| with_deleted || !it.is_deleted)),
+        );
         ids.dedup();
         self.list(&mut ids.iter().map(i32::to_string))
     }

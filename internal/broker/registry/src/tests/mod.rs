@@ -2,7 +2,9 @@
 
 mod deleting;
 mod importing;
+mod parameters;
 mod registering;
+mod warning;
 
 use std::sync::Arc;
 
@@ -31,6 +33,7 @@ struct Api {
     storage: Arc<dyn Storage>,
     registry: Arc<Registry>,
     runtime: Runtime,
+    caller: Arc<dyn Caller>,
 }
 
 impl Api {
@@ -42,7 +45,7 @@ impl Api {
         let registry = Registry::new(storage.clone(), memory_bytes);
         let runtime = Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(registry.follow()).unwrap();
-        Self { storage, registry, runtime }
+        Self { storage, registry, runtime, caller: Arc::new(Anybody) }
     }
 
     fn reopened(&self) -> Self {
@@ -53,7 +56,7 @@ impl Api {
     fn send(&self, line: &str, body: &Value) -> Value {
         let (method, target) = line.split_once(' ').unwrap();
         let call = Call { method: method.into(), target: target.into(), body: body.to_string().into() };
-        let answer = self.runtime.block_on(self.registry.answer(call, Arc::new(Anybody)));
+        let answer = self.runtime.block_on(self.registry.answer(call, self.caller.clone()));
         serde_json::from_str(&answer.unwrap_or_else(|error| error.to_json())).unwrap()
     }
 

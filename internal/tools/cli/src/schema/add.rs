@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use ottla_cli_base::registry::{
     BrokerRegistry, Format, Reference, Refusal, Schema, Version, path_segment, version_path,
 };
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::file;
@@ -41,6 +41,15 @@ struct Verdict {
     messages: Vec<String>,
 }
 
+/// An answer of the registry. Brokers before 0.4 send no warnings.
+#[derive(Deserialize)]
+struct Warned<T> {
+    #[serde(flatten)]
+    answer: T,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
 /// A file for a subject.
 struct Submission<'a> {
     flags: &'a Flags,
@@ -52,7 +61,7 @@ pub fn run(flags: &Flags, registry: &BrokerRegistry, context: &Context) -> Resul
     let submission = Submission::read(flags, registry)?;
     let known = submission.look_up()?;
     let is_new = known.is_none();
-    let register = || registry.call("POST", &submission.target("", "/versions"), &submission.body);
+    let register = || submission.post("", "/versions");
     let version: Version = match known.map_or_else(register, Ok) {
         Err(Refusal::Answered { status: INCOMPATIBLE, .. }) => {
             return submission.refuse(submission.differences()?, context);
@@ -90,21 +99,27 @@ impl<'a> Submission<'a> {
         Ok(Self { flags, registry, body: json!(schema) })
     }
 
-    fn target(&self, before: &str, after: &str) -> String {
-        let Flags { subject, normalize, .. } = self.flags;
-        format!("{before}/subjects/{}{after}?normalize={normalize}", path_segment(subject))
+    /// Sends the schema, and prints the warnings of the answer.
+    fn post<T: DeserializeOwned>(&self, before: &str, after: &str) -> Result<T, Refusal> {
+        let (subject, normalize) = (path_segment(&self.flags.subject), self.flags.normalize);
+        let target =
+            format!("{before}/subjects/{subject}{after}?normalize={normalize}&verbose=true&warnings=true");
+        let Warned { answer, warnings } = self.registry.call("POST", &target, &self.body)?;
+        for warning in warnings {
+            terminal::note(&format!("warning: {warning}"));
+        }
+        Ok(answer)
     }
 
     fn look_up(&self) -> Result<Option<Version>> {
-        match self.registry.call("POST", &self.target("", ""), &self.body) {
+        match self.post("", "") {
             Err(Refusal::Answered { status: 404, .. }) => Ok(None),
-            found => Ok(found?),
+            found => Ok(Some(found?)),
         }
     }
 
     fn differences(&self) -> Result<Vec<String>> {
-        let target = self.target("/compatibility", "/versions") + "&verbose=true";
-        Ok(self.registry.call::<Verdict>("POST", &target, &self.body)?.messages)
+        Ok(self.post::<Verdict>("/compatibility", "/versions")?.messages)
     }
 
     /// Prints a line for each difference, and fails.

@@ -1,4 +1,4 @@
-//! `ottla schema config`: the level of compatibility and the mode. The empty subject stands for the whole registry.
+//! `ottla schema config`: the level and the policy of compatibility, and the mode. The empty subject stands for the whole registry.
 
 use ottla_cli_base::registry::{BrokerRegistry, Refusal, path_segment};
 use serde_json::{Map, Value, json};
@@ -7,12 +7,14 @@ use crate::{
     context::Context,
     failure::Result,
     table::{Table, row},
+    terminal,
 };
 
 /// The name of the level in a configuration.
 pub const LEVEL: &str = "compatibilityLevel";
 pub const READWRITE: &str = "READWRITE";
 pub const IMPORT: &str = "IMPORT";
+const POLICY: &str = "compatibilityPolicy";
 const DEFAULT: &str = "default";
 const LEVELS: [&str; 8] = [
     "BACKWARD",
@@ -34,6 +36,9 @@ pub struct Flags {
     /// The rules for new versions
     #[arg(long, alias = "compatibility", value_parser = LEVELS, ignore_case = true)]
     level: Option<String>,
+    /// LENIENT lets an open object of a JSON Schema gain or lose optional properties
+    #[arg(long, value_parser = ["STRICT", "LENIENT"], ignore_case = true)]
+    policy: Option<String>,
     /// The changes that are allowed
     #[arg(long, value_parser = MODES, ignore_case = true)]
     mode: Option<String>,
@@ -52,13 +57,19 @@ pub fn run(flags: &Flags, registry: &BrokerRegistry, context: &Context) -> Resul
         Some(None) => unset_level(registry, subject)?,
         None => {}
     }
+    if let Some(policy) = &flags.policy {
+        set_config(registry, subject, &json!({ POLICY: policy.to_ascii_uppercase() }))?;
+    }
     if let Some(mode) = mode {
         set_mode(registry, subject, mode.as_deref())?;
     }
     let effective = |kind| registry.get::<Value>(&(path(kind, subject) + "?defaultToGlobal=true"));
     let (config, mode) = (effective("config")?, effective("mode")?);
-    let row = row![flags.subject.as_ref(), config[LEVEL].as_str(), mode["mode"].as_str()];
-    context.print(&Table::of(&["subject", "level", "mode"], [row]))
+    let (subject, level, mode) = (flags.subject.as_ref(), config[LEVEL].as_str(), mode["mode"].as_str());
+    context.print(&match config[POLICY].as_str() {
+        None => Table::of(&["subject", "level", "mode"], [row![subject, level, mode]]),
+        policy => Table::of(&["subject", "level", "mode", "policy"], [row![subject, level, mode, policy]]),
+    })
 }
 
 /// `kind` is `config` or `mode`.
@@ -89,7 +100,12 @@ pub fn set_config(registry: &BrokerRegistry, subject: &str, config: &Value) -> R
     match registry.call::<Value>("PUT", &path("config", subject), config) {
         // None of its fields has an effect in this registry.
         Err(Refusal::Answered { code: INVALID_LEVEL, .. }) if config.get(LEVEL).is_none() => Ok(()),
-        answer => Ok(answer.map(drop)?),
+        answer => {
+            for warning in answer?["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                terminal::note(&format!("warning: {}: {warning}", path("config", subject)));
+            }
+            Ok(())
+        }
     }
 }
 

@@ -8,7 +8,7 @@ import { useQueryChoice, useQueryState } from "../../lib/route.js";
 import { command, Empty, Heading, loaded, switcher } from "../../widgets/page.js";
 import { searchBox, Table } from "../../widgets/table.js";
 import { POLL_MS, subjectLink } from "./links.js";
-import { SchemaText, SubjectPage } from "./subject.js";
+import { SchemaText, SubjectPage, warningsOf } from "./subject.js";
 
 /**
  * @typedef {{subject: string, version: number, id: number, deleted: boolean, versions: number, schemaType: string,
@@ -102,12 +102,12 @@ function Subjects({ broker }) {
  */
 function SchemaPage({ id }) {
   /** @type {import("../../lib/poll.js").Polled<import("./subject.js").Schema>} */
-  const schema = usePoll(path`registry/schemas/ids/${id}`, POLL_MS);
+  const schema = usePoll(path`registry/schemas/ids/${id}?warnings=true`, POLL_MS);
   /** @type {import("../../lib/poll.js").Polled<Use[]>} */
   const { data: uses } = usePoll(path`registry/schemas/ids/${id}/versions?deleted=true&limit=${PAGE_ROWS}`, POLL_MS);
   return html`
     <${Heading} title="Schema ${id}" />
-    ${loaded(schema, (schema) => h(SchemaText, { schema }))}
+    ${loaded(schema, (schema) => html`${warningsOf(schema)}${h(SchemaText, { schema })}`)}
     ${uses && html`<${Table} layout=${USES} rows=${uses} />`}
     ${uses?.length === PAGE_ROWS && html`<p class="muted">These are the first ${PAGE_ROWS} subjects.</p>`}`;
 }

@@ -16,7 +16,7 @@ import { POLL_MS, subjectLink } from "./links.js";
 /**
  * @typedef {{name: string, subject: string, version: number}} Reference
  * @typedef {{id: number, schemaType: string, schema: string, references?: Reference[], metadata?: object,
- *   ruleSet?: object}} Schema
+ *   ruleSet?: object, warnings?: string[]}} Schema
  * @typedef {Schema & {version: number, deleted?: boolean}} Version
  */
 
@@ -38,7 +38,7 @@ const TAGS = { " ": "span", "-": "del", "+": "ins" };
  * @returns {Polled<Version>}
  */
 const useVersion = (subject, version) =>
-  usePoll(path`registry/subjects/${subject}/versions/${version}?deleted=true`, POLL_MS);
+  usePoll(path`registry/subjects/${subject}/versions/${version}?deleted=true&warnings=true`, POLL_MS);
 
 /** @param {{subject: string}} props */
 export function SubjectPage({ subject }) {
@@ -71,9 +71,13 @@ export function SubjectPage({ subject }) {
       ${picker("Compare with", other, setOther, html`<option value="">Nothing</option>`)}
     </div>
     ${schema.deleted && html`<p class="notice warning">This version is soft-deleted. Its messages stay readable.</p>`}
+    ${warningsOf(schema)}
     ${other ? h(Comparison, { key: other, subject, schema, other }) : h(SchemaText, { schema })}`;
   return html`<${Heading} title=${subject} />${loaded(polled, view)}`;
 }
+
+/** @param {Schema} schema */
+export const warningsOf = ({ warnings = [] }) => warnings.map((it) => html`<p class="notice warning">${it}</p>`);
 
 /** @param {{schema: Schema}} props */
 export function SchemaText({ schema }) {
