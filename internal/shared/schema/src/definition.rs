@@ -170,7 +170,9 @@ impl Definition {
     pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
         match (&self.0, &old.0) {
             (Parsed::Avro(new), Parsed::Avro(old)) => new.risks(old, steps),
+            (Parsed::Protobuf(new), Parsed::Protobuf(old)) => new.risks(old, steps),
             (Parsed::Json(new), Parsed::Json(old)) => new.risks(old, steps),
+            (Parsed::Protobuf(new), Parsed::Protobuf(old)) => new.risks(old, steps),
             _ => Ok(Vec::new()),
         }
     }

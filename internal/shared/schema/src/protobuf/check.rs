@@ -10,8 +10,9 @@ use prost_types::{
 };
 
 use super::{
+    editions,
     options::{flag, written},
-    schema::{EDITIONS, Named, Schema, camel_case, is_map_entry, resolve},
+    schema::{Named, Schema, camel_case, is_map_entry, resolve},
 };
 use crate::{error::Invalid, format::full_name};
 
@@ -23,8 +24,8 @@ pub(super) fn complete(
     file: &mut FileDescriptorProto,
     is_imported: &dyn Fn(&str) -> bool,
 ) -> Checked {
-    if !matches!(file.syntax(), "" | "proto2" | "proto3") {
-        return Err(EDITIONS.into());
+    if !matches!(file.syntax(), "" | "proto2" | "proto3" | "editions") {
+        return Err(editions::UNKNOWN.into());
     }
     let mut checker =
         Checker { schema, is_imported, is_proto3: file.syntax() == "proto3", names: HashSet::new() };
@@ -195,7 +196,7 @@ fn numbers(
     Ok(())
 }
 
-fn is_identifier(name: &str) -> bool {
+pub(super) fn is_identifier(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
 }
 

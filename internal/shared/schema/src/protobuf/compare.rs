@@ -1,6 +1,7 @@
 //! Finds the reasons why one Protobuf schema, the reader, cannot read the records of another, the writer.
 //!
-//! Messages are matched by name, and fields by number. Imported messages count if a field leads to them.
+//! Messages are matched by name, and fields by number. Imported messages count if a field leads to them,
+//! and may change their package.
 
 use std::collections::{HashMap, HashSet};
 
@@ -26,11 +27,25 @@ impl Definition {
             );
             return Ok(vec![Difference { path: "package".into(), reason }]);
         }
+        Ok(self.compare(old, direction, steps)?.found)
+    }
+
+    pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
+        Ok(self.compare(old, Direction::Backward, steps)?.risks)
+    }
+
+    fn compare<'a>(
+        &'a self,
+        old: &'a Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Comparison<'a>, TooCostly> {
         let (reader, writer, ages) = match direction {
             Direction::Backward => (&self.schema, &old.schema, ("new", "old")),
             Direction::Forward => (&old.schema, &self.schema, ("old", "new")),
         };
-        let mut comparison = Comparison { reader, writer, ages, pending: Vec::new(), found: Vec::new() };
+        let mut comparison =
+            Comparison { reader, writer, ages, pending: Vec::new(), found: Vec::new(), risks: Vec::new() };
         for written in writer.own_messages() {
             steps.take(1)?;
             match reader.message(&written.name).filter(|it| reader.file_of(&it.name) == Some(0)) {
@@ -58,7 +73,7 @@ impl Definition {
             }
         }
         comparison.found.truncate(DIFFERENCES_MAX);
-        Ok(comparison.found)
+        Ok(comparison)
     }
 }
 
@@ -69,6 +84,8 @@ struct Comparison<'a> {
     ages: (&'static str, &'static str),
     pending: Vec<(&'a Message, &'a Message)>,
     found: Vec<Difference>,
+    /// Compatible changes after which the reader may get another value.
+    risks: Vec<Difference>,
 }
 
 impl Comparison<'_> {
@@ -85,7 +102,8 @@ impl Comparison<'_> {
             }
             let Some(other) = other else { continue };
             if !self.types_match(field, other) {
-                let (ours, theirs) = (field.type_name(), other.type_name());
+                let [ours, theirs] =
+                    [field, other].map(|it| it.type_name() + if it.is_group { " as a group" } else { "" });
                 let change = format!("it is {ours} in the {reader} schema and {theirs} in the {writer} one");
                 self.report(read, field, format!("{change}; keep the type, or use a new field number"));
             } else if !field.is_repeated && other.is_packed && self.writer.packable(other).is_some() {
@@ -94,6 +112,12 @@ impl Comparison<'_> {
                     field,
                     format!("only the {writer} schema repeats this number; use a new field number"),
                 );
+            } else if self.risks.len() < DIFFERENCES_MAX
+                && let Some(risk) = risk(field, other, read.name != written.name)
+            {
+                let path = format!("{}.{}", read.name, field.name);
+                self.risks
+                    .push(Difference { path, reason: format!("{risk}; a new field number avoids that") });
             }
         }
         for field in written.fields.iter().filter(|it| it.is_required && read.numbered(it.number).is_none()) {
@@ -108,8 +132,13 @@ impl Comparison<'_> {
     fn types_match(&mut self, read: &Field, written: &Field) -> bool {
         match (self.reader.type_of(read), self.writer.type_of(written)) {
             (Some(Named::Message(ours)), Some(Named::Message(theirs))) => {
+                // Built-in types of one name, such as the two `Decimal`s, have different meanings.
+                let may_move =
+                    self.reader.file_of(&ours.name).or(self.writer.file_of(&theirs.name)).is_some();
                 // Renaming a map renames its entry type.
-                let is_same = ours.name == theirs.name || (ours.is_map_entry && theirs.is_map_entry);
+                let is_same = ours.name == theirs.name
+                    || (may_move && ours.name_in_package() == theirs.name_in_package())
+                    || (ours.is_map_entry && theirs.is_map_entry);
                 if is_same {
                     self.pending.push((ours, theirs));
                 }
@@ -122,31 +151,28 @@ impl Comparison<'_> {
 
     fn oneofs(&mut self, read: &Message, written: &Message) {
         let (reader, writer) = self.ages;
-        let [ours, theirs] =
-            [read, written].map(|it| it.oneofs.iter().map(String::as_str).collect::<HashSet<_>>());
-        // For each oneof of the reader: the oneof in which the writer has its first member.
-        let mut origins = HashMap::new();
+        // A oneof may be removed as a whole: with its name and all its members.
+        let survivors = written.fields.iter().filter(|it| read.numbered(it.number).is_some());
+        let kept: HashSet<_> = survivors
+            .filter_map(|it| written.oneof(it))
+            .chain(read.oneofs.iter().map(String::as_str))
+            .collect();
+        // For each oneof of the reader: the first of its members that the writer has.
+        let mut firsts = HashMap::new();
         for field in &written.fields {
-            let (from, to) =
-                (written.oneof(field), read.numbered(field.number).and_then(|it| read.oneof(it)));
-            if from == to {
+            let Some(ours) = read.numbered(field.number) else {
+                if let Some(name) = written.oneof(field).filter(|it| kept.contains(it)) {
+                    let reason = format!("only the {writer} schema has it in the oneof {name}; {KEEP_ONEOF}");
+                    self.report(written, field, reason);
+                }
                 continue;
-            }
-            if let Some(name) = from.filter(|it| ours.contains(it)) {
-                self.report(
-                    written,
-                    field,
-                    format!("only the {writer} schema has it in the oneof {name}; {KEEP_ONEOF}"),
-                );
-            } else if let Some(name) = to
-                && (theirs.contains(name)
-                    || origins.insert(name, from).is_some_and(|it| it.is_none() || it != from))
-            {
-                self.report(
-                    written,
-                    field,
-                    format!("it shares the oneof {name} only in the {reader} schema; {KEEP_ONEOF}"),
-                );
+            };
+            let Some(name) = read.oneof(ours) else { continue };
+            let first = *firsts.entry(name).or_insert(field);
+            if first.number != field.number && (field.oneof.is_none() || field.oneof != first.oneof) {
+                let change =
+                    format!("it shares the oneof {name} with {} only in the {reader} schema", first.name);
+                self.report(written, field, format!("{change}; {KEEP_ONEOF}"));
             }
         }
     }
@@ -160,6 +186,29 @@ impl Comparison<'_> {
 
 const KEEP_REQUIRED: &str = "keep the required fields, and make new fields optional";
 const KEEP_ONEOF: &str = "leave the members of a oneof as they were";
+
+/// Takes compatible fields. `has_moved` says that their message has changed its package.
+fn risk(new: &Field, old: &Field, has_moved: bool) -> Option<String> {
+    // An enum has the values of an `int32`. Two messages count as equal here.
+    let [from, to] = [old, new].map(|it| if let Kind::Scalar(of) = it.kind { of } else { Type::Int32 });
+    let is_wider = matches!(
+        (from, to),
+        (Type::Bool, _)
+            | (Type::Int32 | Type::Uint32, Type::Int64)
+            | (Type::Uint32, Type::Uint64)
+            | (Type::Sint32, Type::Sint64)
+            | (Type::String, Type::Bytes)
+    );
+    if from != to && !is_wider {
+        Some(format!("{} cannot hold every value of the old type {}", new.type_name(), old.type_name()))
+    } else if old.is_repeated && !new.is_repeated {
+        Some("it was a list, so readers get one value for all items of an old record".into())
+    } else if has_moved && new.name != old.name {
+        Some(format!("it gets the values of {} from a message of another package", old.name))
+    } else {
+        None
+    }
+}
 
 /// One type for each set of scalars and enums that can read each other's values.
 fn encoding(field: &Field) -> Type {

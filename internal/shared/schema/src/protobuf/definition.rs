@@ -11,6 +11,7 @@ use prost_types::FileDescriptorProto;
 use super::{
     built_in, check, descriptor, encode, indexes,
     print::{Style, print},
+    review::{Namespace, Review, review},
     schema::{File, Message, Schema},
     validate,
 };
@@ -31,6 +32,7 @@ pub(crate) struct Definition {
     canonical: Box<str>,
     normalized: Box<str>,
     descriptor: Box<[u8]>,
+    review: Review,
 }
 
 impl Definition {
@@ -42,21 +44,30 @@ impl Definition {
         let mut root = File::parse(&text)?;
         if !root.is_text {
             // Only the text is stored, so everything else must follow from it.
-            let (schema, file) = link(root, imports)?;
+            let (schema, file, _) = link(root, imports)?;
             text = print(&schema, &file, Style::Original)?;
             if text.len() > SCHEMA_BYTES_MAX {
                 return Err(format!("as text it has more than {SCHEMA_BYTES_MAX} bytes"));
             }
             root = File::parse(&text)?;
         }
-        let (schema, mut file) = link(root, imports)?;
+        let (schema, file, review) = link(root, imports)?;
         let canonical = print(&schema, &file, Style::Canonical)?.into();
         let normalized = print(&schema, &file, Style::Normalized)?.into();
+        let File { descriptor: mut file, edition, .. } = file;
         // Clients need some name, and replace it with the name of the reference.
         file.name = Some("default".into());
         drop_missing_imports(&mut file, imports);
-        let descriptor = descriptor::write(&schema, &file)?.into();
-        Ok(Self { schema, package: file.package().into(), text, canonical, normalized, descriptor })
+        let descriptor = descriptor::write(&schema, &file, edition.as_ref())?.into();
+        Ok(Self { schema, package: file.package().into(), text, canonical, normalized, descriptor, review })
+    }
+
+    pub fn check_new(&self) -> Result<(), String> {
+        self.review.flaw.clone().map_or(Ok(()), Err)
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        self.review.warnings.clone()
     }
 
     pub fn text(&self) -> &str {
@@ -119,6 +130,7 @@ impl Definition {
             + self.canonical.len()
             + self.normalized.len()
             + self.descriptor.len()
+            + self.review.warnings.iter().chain(&self.review.flaw).map(String::capacity).sum::<usize>()
     }
 
     fn own_message(&self, name: &str) -> Option<&Message> {
@@ -126,17 +138,21 @@ impl Definition {
     }
 }
 
-/// Returns the types of all files, and the checked descriptor of the root.
-fn link(root: File, imports: &[Import]) -> Result<(Schema, FileDescriptorProto), Invalid> {
-    let mut file = root.descriptor.clone();
+/// Returns the types of all files, and the checked root with its review.
+fn link(root: File, imports: &[Import]) -> Result<(Schema, File, Review), Invalid> {
+    let mut checked = root.clone();
+    let file = &mut checked.descriptor;
     if file.package().split('.').count() > PACKAGE_PARTS_MAX {
         return Err(format!("the name of the package has more than {PACKAGE_PARTS_MAX} parts").into());
     }
+    let mut namespace = Namespace::default();
+    namespace.add("the schema", file);
     let mut exported = HashMap::<&str, Vec<String>>::new();
     // Direct references come last, and their definitions take precedence.
     let others = imports.iter().rev().map(|import| {
         let file =
             File::parse(&import.text).map_err(|why| format!("the reference {}: {why}", import.name))?;
+        namespace.add(&import.name, &file.descriptor);
         let public: HashSet<_> = file.descriptor.public_dependency.iter().copied().collect();
         let names = public.iter().filter_map(|&it| file.descriptor.dependency.get(it as usize));
         exported.entry(&import.name).or_default().extend(names.cloned());
@@ -149,11 +165,12 @@ fn link(root: File, imports: &[Import]) -> Result<(Schema, FileDescriptorProto),
         visible.insert(name);
     }
     let sees_built_in = visible.iter().any(|it| built_in::has_file(it));
-    check::complete(&schema, &mut file, &|name| match schema.file_of(name) {
+    check::complete(&schema, file, &|name| match schema.file_of(name) {
         None => sees_built_in,
         Some(index) => index == 0 || visible.contains(&imports[imports.len() - index].name),
     })?;
-    Ok((schema, file))
+    let review = review(&schema, &checked, imports, &visible, namespace)?;
+    Ok((schema, checked, review))
 }
 
 /// A file that only declares options often has no reference. Clients cannot load a descriptor that names such a file.

@@ -51,6 +51,14 @@ pub(super) enum OptionTarget {
 pub(super) struct Options<'a> {
     pub schema: &'a Schema,
     pub scope: &'a str,
+    /// Leaves out the features that only `protoc` reads. Generated code lacks them, and must still find its schema.
+    pub omits_source_features: bool,
+}
+
+impl<'a> Options<'a> {
+    pub fn new(schema: &'a Schema, scope: &'a str) -> Self {
+        Self { schema, scope, omits_source_features: false }
+    }
 }
 
 impl Options<'_> {
@@ -207,14 +215,25 @@ impl Options<'_> {
             }
             let is_shadowed =
                 || self.scope.split('.').skip(1).any(|it| field.name.split('.').next() == Some(it));
+            let group_name = || field.type_name().rsplit('.').take(1).collect::<String>();
             let name = match (own, depth) {
-                (Some(_), _) if field.is_group => field.type_name().rsplit('.').take(1).collect(),
+                (Some(_), _) if field.is_group && group_name().to_ascii_lowercase() == field.name => {
+                    group_name()
+                }
                 (Some(_), _) => field.name.clone(),
                 (None, 0) => format!("({}{})", if is_shadowed() { "." } else { "" }, field.name),
                 (None, _) => format!("[{}]", field.name),
             };
             let values = self.print_values(field, found, budget, deeper(depth)?)?;
+            let is_for_source = match name.as_str() {
+                "enforce_naming_style" | "default_symbol_visibility" => {
+                    message.name == "google.protobuf.FeatureSet"
+                }
+                "features" => depth == 0 && values == ["{  }"],
+                _ => false,
+            };
             match (depth, field.is_repeated) {
+                _ if is_for_source && self.omits_source_features => {}
                 (0, _) => printed.extend(values.iter().map(|it| format!("{name} = {it}"))),
                 (_, true) => printed.push(format!("{name}: [{}]", values.join(", "))),
                 (_, false) => printed.push(format!("{name}: {}", values.concat())),

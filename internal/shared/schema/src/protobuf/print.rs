@@ -15,9 +15,9 @@ use prost_types::{
 };
 
 use super::{
-    check::NUMBER_MAX,
+    check::{NUMBER_MAX, is_identifier},
     options::{OptionTarget, Options, quote, written},
-    schema::{Schema, camel_case, is_map_entry, keyword, oneof_index},
+    schema::{File, Schema, camel_case, is_map_entry, keyword, oneof_index},
 };
 use crate::{SCHEMA_BYTES_MAX, error::Invalid, format::full_name};
 
@@ -34,11 +34,13 @@ pub(super) enum Style {
     Canonical,
 }
 
-pub(super) fn print(schema: &Schema, file: &FileDescriptorProto, style: Style) -> Result<String, Invalid> {
+pub(super) fn print(schema: &Schema, root: &File, style: Style) -> Result<String, Invalid> {
+    let file = &root.descriptor;
     let mut printer = Printer {
         schema,
         style,
-        is_proto3: file.syntax() == "proto3",
+        root,
+        is_proto2: matches!(file.syntax(), "" | "proto2"),
         scope: file.package().into(),
         text: String::new(),
         depth: 0,
@@ -52,7 +54,8 @@ type Printed = Result<(), Invalid>;
 struct Printer<'a> {
     schema: &'a Schema,
     style: Style,
-    is_proto3: bool,
+    root: &'a File,
+    is_proto2: bool,
     scope: String,
     text: String,
     depth: usize,
@@ -67,7 +70,11 @@ struct Nested<'a> {
 
 impl Printer<'_> {
     fn file(&mut self, file: &FileDescriptorProto) -> Printed {
-        self.line(&format!("syntax = \"proto{}\";", if self.is_proto3 { 3 } else { 2 }))?;
+        let edition = self.root.edition.as_ref();
+        self.line(&match edition {
+            Some(it) => format!("edition = \"{}\";", it.year()?),
+            None => format!("syntax = \"proto{}\";", if self.is_proto2 { 2 } else { 3 }),
+        })?;
         if !file.package().is_empty() {
             self.line(&format!("package {};", file.package()))?;
         }
@@ -80,6 +87,8 @@ impl Printer<'_> {
             )
         };
         self.lines((0..).zip(&file.dependency).map(import).collect())?;
+        let for_options = edition.iter().flat_map(|it| &it.option_imports);
+        self.lines(for_options.map(|it| format!("import option {};", quote(it.as_bytes()))).collect())?;
         self.options(OptionTarget::File, written!(file))?;
         let nested = self.nested(&file.message_type, &[], &file.extension);
         self.declarations(nested, &file.extension, &file.enum_type)?;
@@ -126,6 +135,16 @@ impl Printer<'_> {
         self.close()
     }
 
+    fn head(&self, keyword: &str, name: &str) -> Result<String, Invalid> {
+        let path =
+            full_name(self.scope[self.root.descriptor.package().len()..].trim_start_matches('.'), name)?;
+        Ok(match self.root.edition.as_ref().and_then(|it| it.is_exported.get(&path)) {
+            Some(true) => format!("export {keyword} {name}"),
+            Some(false) => format!("local {keyword} {name}"),
+            None => format!("{keyword} {name}"),
+        })
+    }
+
     fn nested<'a>(
         &self,
         messages: &'a [DescriptorProto],
@@ -159,7 +178,7 @@ impl Printer<'_> {
             for it in
                 nested.unprinted.by_ref().take_while(|it| !nested.declared_by_fields.contains(it.name()))
             {
-                self.message(&format!("message {}", it.name()), it)?;
+                self.message(&self.head("message", it.name())?, it)?;
             }
         }
         Ok(())
@@ -178,7 +197,7 @@ impl Printer<'_> {
             self.close()?;
         }
         for it in nested.unprinted.filter(|it| !nested.declared_by_fields.contains(it.name())) {
-            self.message(&format!("message {}", it.name()), it)?;
+            self.message(&self.head("message", it.name())?, it)?;
         }
         enums.iter().try_for_each(|it| self.enumeration(it))
     }
@@ -193,9 +212,7 @@ impl Printer<'_> {
         let label = match field.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
-            Label::Optional
-                if field.proto3_optional() || (!self.is_proto3 && field.oneof_index.is_none()) =>
-            {
+            Label::Optional if field.proto3_optional() || (self.is_proto2 && field.oneof_index.is_none()) => {
                 "optional "
             }
             Label::Optional => "",
@@ -213,7 +230,7 @@ impl Printer<'_> {
     }
 
     fn enumeration(&mut self, enumeration: &EnumDescriptorProto) -> Printed {
-        self.open(&format!("enum {}", enumeration.name()), OptionTarget::Enum, written!(enumeration))?;
+        self.open(&self.head("enum", enumeration.name())?, OptionTarget::Enum, written!(enumeration))?;
         let ranges = enumeration.reserved_range.iter().map(|it| range(it.start(), it.end(), i32::MAX));
         self.reserved(ranges.collect(), &enumeration.reserved_name)?;
         let mut values: Vec<_> = enumeration.value.iter().collect();
@@ -248,13 +265,21 @@ impl Printer<'_> {
     }
 
     fn reserved(&mut self, ranges: Vec<String>, names: &[String]) -> Printed {
-        let items = ranges.into_iter().chain(names.iter().map(|it| quote(it.as_bytes())));
+        let is_edition = self.root.edition.is_some();
+        let spell =
+            |it: &String| if is_edition && is_identifier(it) { it.clone() } else { quote(it.as_bytes()) };
+        let items = ranges.into_iter().chain(names.iter().map(spell));
         self.lines(items.map(|it| format!("reserved {it};")).collect())
     }
 
     fn options(&mut self, option_target: OptionTarget, options: &[UninterpretedOption]) -> Printed {
-        let options = Options { schema: self.schema, scope: &self.scope }.print(option_target, options)?;
+        let options = self.option_printer().print(option_target, options)?;
         options.iter().try_for_each(|it| self.line(&format!("option {it};")))
+    }
+
+    fn option_printer(&self) -> Options<'_> {
+        let omits_source_features = self.style == Style::Canonical && self.root.edition.is_some();
+        Options { omits_source_features, ..Options::new(self.schema, &self.scope) }
     }
 
     fn brackets(
@@ -263,7 +288,7 @@ impl Printer<'_> {
         option_target: OptionTarget,
         options: &[UninterpretedOption],
     ) -> Result<String, Invalid> {
-        items.extend(Options { schema: self.schema, scope: &self.scope }.print(option_target, options)?);
+        items.extend(self.option_printer().print(option_target, options)?);
         Ok(if items.is_empty() { String::new() } else { format!(" [{}]", items.join(", ")) })
     }
 

@@ -3,10 +3,7 @@
 //! Types are found by name in all referenced files and among the built-in types. Decoding needs no more than that.
 //! The stricter rules for registering a schema are in `check`.
 
-use std::{
-    collections::{HashMap, HashSet},
-    iter,
-};
+use std::{collections::HashMap, iter, ops::Range};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ottla_lean::LeanSort;
@@ -17,7 +14,9 @@ use prost_types::{
 
 use super::{
     built_in, descriptor,
-    options::{flag, written},
+    editions::{Edition, as_proto2},
+    features::{Features, copy_to_map_entries},
+    options::{OptionTarget, flag, written},
     spellings::respell,
     wire::Value,
     zero,
@@ -42,6 +41,8 @@ pub(super) enum Named {
 pub(super) struct Symbols {
     pub names: HashMap<i32, String>,
     pub numbers: HashMap<String, i32>,
+    pub is_closed: bool,
+    pub starts_with_zero: bool,
     file: usize,
 }
 
@@ -58,6 +59,9 @@ pub(super) struct Message {
     /// Sorted indexes into `fields`.
     by_number: Vec<usize>,
     by_name: Vec<usize>,
+    /// Sorted by their starts.
+    extension_ranges: Vec<Range<i32>>,
+    package_len: usize,
     file: usize,
 }
 
@@ -91,6 +95,8 @@ struct Extension {
 #[derive(Clone)]
 pub(super) struct File {
     pub descriptor: FileDescriptorProto,
+    pub edition: Option<Edition>,
+    pub features: Features,
     pub is_text: bool,
 }
 
@@ -115,12 +121,17 @@ impl Schema {
                 schema.messages = messages;
             }
         }
-        let names: HashSet<_> = schema.definitions.keys().cloned().collect();
-        let exists =
-            |name: &str| names.contains(name) || base.is_some_and(|it| it.definitions.contains_key(name));
+        let may_be_group = |it: &Named| matches!(it, Named::Message(it) if !it.is_map_entry);
+        let names: HashMap<_, _> =
+            schema.definitions.iter().map(|it| (it.0.clone(), may_be_group(it.1))).collect();
+        let look_up =
+            |name: &str| names.get(name).copied().or_else(|| base?.definitions.get(name).map(may_be_group));
+        let exists = |name: &str| look_up(name).is_some();
         let qualify = |scope: &str, field: &mut Field| {
             if let Kind::Named(name) = &mut field.kind {
                 *name = resolve(scope, name, &exists);
+                // An edition can ask for groups in a whole file, but enums and maps keep their encoding.
+                field.is_group = field.is_group && look_up(name) != Some(false);
             }
         };
         for definition in schema.definitions.values_mut() {
@@ -137,6 +148,10 @@ impl Schema {
             }
         }
         Ok(schema)
+    }
+
+    pub(super) fn type_names(&self) -> impl Iterator<Item = &str> {
+        self.definitions.keys().map(String::as_str)
     }
 
     pub(super) fn find(&self, name: &str) -> Option<&Named> {
@@ -217,7 +232,10 @@ impl Schema {
         };
         let content = |named: &Named| -> usize {
             match named {
-                Named::Message(it) => it.fields.iter().map(field).chain(it.oneofs.iter().map(text)).sum(),
+                Named::Message(it) => {
+                    let parts = it.fields.iter().map(field).chain(it.oneofs.iter().map(text));
+                    parts.sum::<usize>() + size_of_val(&it.extension_ranges[..])
+                }
                 Named::Enum(it) => it.numbers.keys().map(|it| 3 * text(it)).sum(),
             }
         };
@@ -240,6 +258,8 @@ impl Schema {
                 // Of several aliases, the first is shown.
                 names: enumeration.value.iter().rev().map(|it| (it.number(), it.name().into())).collect(),
                 numbers: enumeration.value.iter().map(|it| (it.name().into(), it.number())).collect(),
+                is_closed: file.features.with(OptionTarget::Enum, written!(enumeration))?.is_closed,
+                starts_with_zero: enumeration.value.first().is_some_and(|it| it.number() == 0),
                 file: index,
             };
             self.definitions.entry(full_name(scope, enumeration.name())?).or_insert(Named::Enum(symbols));
@@ -251,7 +271,14 @@ impl Schema {
                 counted.push(name.clone());
             }
             self.add_extensions(file, &name, &message.extension)?;
-            let fields: Vec<_> = message.field.iter().map(|it| file.field(it)).collect::<Result<_, _>>()?;
+            let mut fields: Vec<_> =
+                message.field.iter().map(|it| file.field(it)).collect::<Result<_, _>>()?;
+            if is_map_entry(message) {
+                fields.iter_mut().for_each(|it| it.is_group = false);
+            }
+            let mut extension_ranges: Vec<_> =
+                message.extension_range.iter().map(|it| it.start()..it.end()).collect();
+            extension_ranges.lean_sort_by_key(|it| it.start);
             let mut by_number: Vec<_> = (0..fields.len()).collect();
             let mut by_name = by_number.clone();
             by_number.lean_sort_by_key(|&it| fields[it].number);
@@ -268,6 +295,8 @@ impl Schema {
                 fields,
                 by_number,
                 by_name,
+                extension_ranges,
+                package_len: file.descriptor.package().len(),
             };
             self.definitions.entry(name).or_insert(Named::Message(message));
         }
@@ -290,6 +319,15 @@ impl Schema {
 }
 
 impl Message {
+    pub fn name_in_package(&self) -> &str {
+        self.name[self.package_len..].trim_start_matches('.')
+    }
+
+    pub fn takes_extension(&self, number: i32) -> bool {
+        let started = self.extension_ranges.partition_point(|it| it.start <= number);
+        self.extension_ranges[..started].last().is_some_and(|it| it.contains(&number))
+    }
+
     pub fn numbered(&self, number: u32) -> Option<&Field> {
         let at = self.by_number.binary_search_by_key(&number, |&it| self.fields[it].number).ok()?;
         Some(&self.fields[self.by_number[at]])
@@ -319,17 +357,20 @@ impl File {
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         let text = text.trim_start_matches('\u{feff}');
         let binary = STANDARD.decode(text.trim()).ok();
-        let mut descriptor = match &binary {
+        let (mut descriptor, edition) = match &binary {
             Some(bytes) => descriptor::read(bytes)
                 .map_err(|why| format!("it is neither Protobuf text nor a descriptor: {why}"))?,
             None => parse_text(text).or_else(|error| parse_text(&respell(text).ok_or(error)?))?,
         };
         descriptor.source_code_info = None;
-        Ok(Self { descriptor, is_text: binary.is_none() })
+        let features =
+            Features::of_syntax(descriptor.syntax()).with(OptionTarget::File, written!(descriptor))?;
+        Ok(Self { descriptor, edition, features, is_text: binary.is_none() })
     }
 
     fn field(&self, field: &FieldDescriptorProto) -> Result<Field, Invalid> {
-        let is_proto3 = self.descriptor.syntax() == "proto3";
+        let features = self.features.with(OptionTarget::Field, written!(field));
+        let features = features.map_err(|why| format!("{:.200}: {why}", field.name()))?;
         Ok(Field {
             name: field.name().into(),
             json_name: field.json_name.clone().unwrap_or_else(|| camel_case(field.name())),
@@ -339,28 +380,30 @@ impl File {
                 name => Kind::Named(full_name("", name)?),
             },
             is_repeated: field.label() == Label::Repeated,
-            is_optional: !is_proto3 || field.oneof_index.is_some() || field.proto3_optional(),
-            is_required: field.label() == Label::Required,
-            is_group: field.r#type() == Type::Group,
-            is_packed: flag(written!(field), "packed").unwrap_or(is_proto3),
+            is_optional: !features.is_implicit || field.oneof_index.is_some() || field.proto3_optional(),
+            is_required: field.label() == Label::Required || features.is_required,
+            is_group: field.r#type() == Type::Group
+                || (features.is_delimited && !field.type_name().is_empty()),
+            is_packed: flag(written!(field), "packed").unwrap_or(!features.is_expanded),
             oneof: oneof_index(field),
         })
     }
 }
 
-fn parse_text(text: &str) -> Result<FileDescriptorProto, String> {
-    protox_parse::parse("schema", text).map_err(|error| {
-        let span = error.span().unwrap_or_default();
-        let line = 1 + text.bytes().take(span.start).filter(|&it| it == b'\n').count();
-        if text.get(span) == Some("edition") {
-            EDITIONS.into()
-        } else {
-            format!("line {line}: {:.300}", error.to_string())
-        }
-    })
+fn parse_text(text: &str) -> Result<(FileDescriptorProto, Option<Edition>), Invalid> {
+    let (rewritten, edition) = as_proto2(text)?.unzip();
+    let text = rewritten.as_deref().unwrap_or(text);
+    let mut file = protox_parse::parse("schema", text).map_err(|error| {
+        let start = error.span().unwrap_or_default().start;
+        let line = 1 + text.bytes().take(start).filter(|&it| it == b'\n').count();
+        format!("line {line}: {:.300}", error.to_string())
+    })?;
+    if edition.is_some() {
+        file.syntax = Some("editions".into());
+        file.message_type.iter_mut().for_each(copy_to_map_entries);
+    }
+    Ok((file, edition))
 }
-
-pub(super) const EDITIONS: &str = "Protobuf editions are not supported; use the syntax proto2 or proto3";
 
 pub(super) fn oneof_index(field: &FieldDescriptorProto) -> Option<i32> {
     field.oneof_index.filter(|_| !field.proto3_optional())

@@ -60,7 +60,7 @@ pub(super) fn respell(text: &str) -> Option<String> {
 }
 
 /// The length of the comment, string, word or sign at the start of a text that is not empty.
-fn token_len(text: &str) -> usize {
+pub(super) fn token_len(text: &str) -> usize {
     let is_in_word = |it: char| it.is_alphanumeric() || it == '_';
     let end = match text.chars().next() {
         _ if text.starts_with("//") => text.find('\n'),

@@ -11,6 +11,7 @@ mod json_schemas;
 mod mock;
 mod mutation;
 mod protobuf;
+mod protobuf_editions;
 mod protobuf_round_trip;
 mod protobuf_schemas;
 mod protobuf_values;

@@ -113,9 +113,12 @@ fn invalid_schemas_are_refused() {
         refused(Definition::parse(Format::Protobuf, &message(body), &[]), expected);
     }
     let crowded = STANDARD.encode(b"\x22\0".repeat(150_000));
-    for (text, expected) in
-        [(" ", "empty"), ("nonsense", "neither"), ("edition = '2023';", "editions"), (&crowded, "too many")]
-    {
+    for (text, expected) in [
+        (" ", "empty"),
+        ("nonsense", "neither"),
+        ("edition = '2022';", "2023 or 2024"),
+        (&crowded, "too many"),
+    ] {
         refused(Definition::parse(Format::Protobuf, text, &[]), expected);
     }
 }
@@ -197,6 +200,110 @@ fn imported_types_are_checked_and_compared() {
     check_change(&with("import public", "bool").unwrap(), &with("import public", "float").unwrap(), "N.x");
 }
 
+fn with_imports(text: &str, imports: &[(&str, &str)]) -> Definition {
+    let imports: Vec<_> = imports.iter().map(|it| Import { name: it.0.into(), text: it.1.into() }).collect();
+    Definition::parse(Format::Protobuf, text, &imports).unwrap()
+}
+
+/// `expected` is a part of the only line, or empty if there must be none.
+#[track_caller]
+fn check_lines(lines: &[impl ToString], expected: &str) {
+    let lines: Vec<_> = lines.iter().map(ToString::to_string).collect();
+    assert!(
+        lines.len() == usize::from(!expected.is_empty()) && lines.concat().contains(expected),
+        "{lines:?} for {expected:?}"
+    );
+}
+
+#[test]
+fn an_imported_type_may_change_its_package() {
+    let with = |package: &str, name: &str, field: &str| {
+        let import = format!("package {package}; message {name} {{ optional {field} = 1; }}");
+        with_imports(
+            &format!("import 'a'; message M {{ optional {package}.{name} n = 1; }}"),
+            &[("a", &import)],
+        )
+    };
+    let old = with("v1", "N", "int64 cents");
+    for (new, difference, risk) in [
+        (with("shop.v2", "N", "int64 cents"), "", ""),
+        (with("v2", "N", "int64 euros"), "", "v2.N.euros: it gets the values of cents"),
+        (with("v2", "N", "string cents"), "v2.N.cents: it is string", ""),
+        (with("v2", "O", "int64 cents"), "M.n: it is v2.O", ""),
+    ] {
+        check_change(&old, &new, difference);
+        check_lines(&new.risks(&old, &mut Steps::default()).unwrap(), risk);
+    }
+}
+
+#[test]
+fn a_compatible_change_that_loses_values_is_a_risk() {
+    for (old, new, expected) in [
+        ("int32", "int64", ""),
+        ("E", "int32", ""),
+        ("string", "repeated bytes", ""),
+        ("int64", "int32", "M.a: int32 cannot hold"),
+        ("int32", "uint64", "M.a: uint64 cannot hold"),
+        ("bytes", "string", "M.a: string cannot hold"),
+        ("repeated string", "string", "M.a: it was a list"),
+    ] {
+        let [old, new] = [old, new].map(|it| parse(&message(&format!("{it} a = 1;"))));
+        check_lines(&new.risks(&old, &mut Steps::default()).unwrap(), expected);
+    }
+}
+
+#[test]
+fn a_schema_that_clients_cannot_load_parses_but_is_refused_as_a_new_one() {
+    let library = "message N { extensions 20 to 29, 5 to 9; } enum One { ONE = 1; }";
+    for (syntax, body, expected) in [
+        (3, "message N {}", "N: both the schema and a define"),
+        (3, "enum E { ONE = 0; }", "ONE: both the schema and a define"),
+        (3, "enum E { A = 0; } enum F { A = 0; }", "A: the schema defines the name twice"),
+        (
+            3,
+            "package google.protobuf; import 'google/protobuf/any.proto'; message Any {}",
+            "any.proto define",
+        ),
+        (3, "package google.protobuf; message Any {}", ""),
+        (3, "message M { bool a_b = 1; bool aB = 2; }", "M: a_b and aB have the same JSON name"),
+        (3, "message M { One a = 1; }", "M.a: the field has implicit presence"),
+        (3, "message M { map<bool, bool> a = 1; AEntry b = 2; }", "M.b: only a map"),
+        (3, "message M { option map_entry = true; float key = 1; bool value = 2; }", "the key of a map"),
+        (3, "option features.field_presence = EXPLICIT;", "only a file with an edition"),
+        (2, "message M { map<bool, One> a = 1; }", "an enum in a map"),
+        (2, "message M { option message_set_wire_format = true; optional N a = 1; }", "a message set"),
+        (2, "extend N { optional N a = 5; optional N b = 29; }", ""),
+        (2, "extend N { optional N a = 10; }", "a: N has no extension range"),
+        (2, "extend N { optional N a = 5; optional N b = 5; }", "b: another extension"),
+    ] {
+        let schema =
+            with_imports(&format!("syntax = 'proto{syntax}'; import 'a'; {body}"), &[("a", library)]);
+        check_lines(schema.check_new().err().as_slice(), expected);
+    }
+    refused(with_imports("import 'a';", &[("a", library), ("b", library)]).check_new(), "both b and a");
+    // Two references may need different versions of one file.
+    assert_eq!(with_imports("import 'a';", &[("a", library), ("a", "message N {}")]).check_new(), Ok(()));
+}
+
+#[test]
+fn doubtful_and_unchecked_parts_get_a_warning() {
+    for (text, expected) in [
+        (ORDER, ""),
+        ("import 'google/type/latlng.proto'; import 'google/protobuf/go_features.proto';", ""),
+        ("import 'google/protobuf/time.proto';", "has no reference"),
+        ("import 'buf/validate/validate.proto';", "does not check the rules"),
+        (&message("google.protobuf.FieldMask a = 1;"), "import google/protobuf/field_mask.proto"),
+        (&message("bool a = 19000;"), "M.a: protoc refuses"),
+        (&message("required bool a_b = 1; required bool aB = 2;"), "the same JSON name"),
+        ("message M { extensions 1 to 2; } extend M { optional M a = 1; }", "a: the broker neither checks"),
+        ("edition = '2023'; option features.presence = IMPLICIT;", "a feature is unknown"),
+    ] {
+        let schema = with_imports(text, &[("buf/validate/validate.proto", "package buf.validate;")]);
+        assert_eq!(schema.check_new(), Ok(()));
+        check_lines(&schema.warnings(), expected);
+    }
+}
+
 #[test]
 fn types_change_only_within_their_group() {
     let groups = [
@@ -240,6 +347,13 @@ fn each_rule_of_compatibility() {
         (apart, together, "M.b: it shares"),
         ("oneof o { E a = 1; } E b = 2;", together, "M.b: it shares"),
         (together, "oneof o { E a = 1; }", "M.b: only the old"),
+        (together, "oneof p { E a = 1; }", "M.b: only the old"),
+        (together, "", ""),
+        (together, "oneof o { E a = 1; } E b = 2;", ""),
+        (together, "oneof o { E a = 1; } oneof p { E b = 2; }", ""),
+        ("oneof o { E a = 1; } oneof p { E b = 2; }", together, "M.b: it shares the oneof o with a"),
+        ("optional E a = 1;", "repeated E a = 1;", ""),
+        ("google.type.Decimal a = 1;", "confluent.type.Decimal a = 1;", "M.a: it is"),
     ] {
         check_change(&parse(&message(old)), &parse(&message(new)), expected);
     }
