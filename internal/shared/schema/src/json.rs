@@ -27,6 +27,20 @@ impl Json {
         self.text
     }
 
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Turns the last value, which begins at `start`, into the only member of an object.
+    pub fn wrap(&mut self, start: usize, key: &str) -> Result<(), Invalid> {
+        let end = self.text.len();
+        self.raw("{")?;
+        self.key(key)?;
+        let opening = self.text.split_off(end);
+        self.text.insert_str(start, &opening);
+        self.raw("}")
+    }
+
     /// Appends text that is JSON already.
     pub fn raw(&mut self, text: &str) -> Result<(), Invalid> {
         self.write_str(text).map_err(|_| self.too_long())

@@ -8,7 +8,7 @@
 //! | | Avro | Protobuf |
 //! |---|---|---|
 //! | fields | all | names as in the schema; unset optional fields, unknown fields and extensions are left out |
-//! | alternatives | a union is its value alone | the member of a `oneof` that is set |
+//! | alternatives | the value alone, or `{"TYPE": value}` if that is ambiguous | the member of a `oneof` that is set |
 //! | 64-bit integers | numbers | strings, as in Protobuf's JSON mapping |
 //! | bytes | Base64 | Base64 |
 //! | times | ISO 8601 | ISO 8601; a duration is `"1.500s"` |

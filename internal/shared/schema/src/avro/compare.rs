@@ -1,4 +1,5 @@
-//! Decides whether one schema reads all data of another, by Avro's schema resolution. Logical types do not count.
+//! Decides whether one schema reads all data of another, by Avro's schema resolution. Logical types do not count
+//! for that verdict. A second search finds their changes.
 //!
 //! Each pair of named types is compared once, from a queue. That gives its conditions. Failures then spread to the
 //! pairs that depend on them. So recursive types need no special case, and a long chain of types needs no stack.
@@ -14,23 +15,25 @@ use crate::{Difference, Direction, Steps, TooCostly, format::DIFFERENCES_MAX, mi
 /// The price of a stored pair or condition. It lets the steps limit the memory too.
 const STORING_STEPS: u64 = 12;
 
+/// The changes that a comparison reports.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Search {
+    Incompatible(Direction),
+    /// The new schema is the reader.
+    LogicalTypes,
+}
+
 pub(super) fn differences(
     new: &Schema,
     old: &Schema,
-    direction: Direction,
+    search: Search,
     steps: &mut Steps,
 ) -> Result<Vec<Difference>, TooCostly> {
-    let (reader, writer) = if direction == Direction::Backward { (new, old) } else { (old, new) };
+    let (reader, writer) =
+        if search == Search::Incompatible(Direction::Forward) { (old, new) } else { (new, old) };
     let pairs = vec![Pair::new(&reader.root, &writer.root)];
-    let mut comparison = Comparison {
-        reader,
-        writer,
-        direction,
-        steps,
-        pairs,
-        indexes: HashMap::new(),
-        conditions: Vec::new(),
-    };
+    let mut comparison =
+        Comparison { reader, writer, search, steps, pairs, indexes: HashMap::new(), conditions: Vec::new() };
     let mut next = 0;
     while next < comparison.pairs.len() {
         comparison.compare_pair(next)?;
@@ -43,7 +46,7 @@ pub(super) fn differences(
 struct Comparison<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
-    direction: Direction,
+    search: Search,
     steps: &'a mut Steps,
     /// The roots come first.
     pairs: Vec<Pair<'a>>,
@@ -89,6 +92,7 @@ enum Conflict<'a> {
     Symbol(&'a str),
     NoDefault,
     SeveralFields,
+    Logical { read: &'a Type, written: &'a Type },
 }
 
 impl<'a> Pair<'a> {
@@ -104,7 +108,8 @@ impl<'a> Comparison<'a> {
             (&Type::Fixed(read, _), &Type::Fixed(written, _)) if read != written => {
                 self.conflict(location, Conflict::Size { read, written })?;
             }
-            (Type::Fixed(..) | Type::Enum { has_default: true, .. }, _) => {}
+            (read @ Type::Fixed(..), written) => self.compare_logical_types(location, read, written)?,
+            (Type::Enum { has_default: true, .. }, _) => {}
             (Type::Enum { symbols: known, .. }, Type::Enum { symbols, .. }) => {
                 self.steps.take(symbols.list.len() as u64)?;
                 for symbol in symbols.list.iter().filter(|it| known.position(it).is_none()) {
@@ -155,12 +160,25 @@ impl<'a> Comparison<'a> {
                 let named = &self.writer.named[index];
                 let (kind, name) = (named.of.kind(), named.name.as_str());
                 let found = [by_name.get(&(kind, split_name(name).1)), by_alias.get(&(kind, name))];
-                let candidates: Vec<_> = found.into_iter().flatten().flatten().copied().collect();
+                let mut candidates: Vec<_> = found.into_iter().flatten().flatten().copied().collect();
+                if self.search == Search::LogicalTypes {
+                    self.steps.take(candidates.len() as u64)?;
+                    let Some(&best) = candidates.iter().min_by_key(|&&it| self.reader.named[it].name != name)
+                    else {
+                        continue;
+                    };
+                    candidates = vec![best];
+                }
                 self.require_one(location, &candidates, index, Conflict::Type { read, written })?;
                 continue;
             }
             // A union has at most ten branches without a name, so this search is not quadratic.
-            match (read.branches().iter().find(|it| accepts(it, written)), written) {
+            let both_ways = self.search == Search::LogicalTypes;
+            let matching = read
+                .branches()
+                .iter()
+                .filter(|it| accepts(it, written) || (both_ways && accepts(written, it)));
+            match (matching.min_by_key(|it| it.kind() != written.kind()), written) {
                 (Some(Type::Array(read) | Type::Map(read)), Type::Array(written) | Type::Map(written)) => {
                     self.compare_types(
                         Location { nesting: location.nesting + 1, ..location },
@@ -168,11 +186,23 @@ impl<'a> Comparison<'a> {
                         written,
                     )?;
                 }
-                (Some(_), _) => {}
+                (Some(read), _) => self.compare_logical_types(location, read, written)?,
                 (None, _) => self.conflict(location, Conflict::Type { read, written })?,
             }
         }
         Ok(())
+    }
+
+    fn compare_logical_types(
+        &mut self,
+        location: Location<'a>,
+        read: &'a Type,
+        written: &'a Type,
+    ) -> Result<(), TooCostly> {
+        if read.logical().keeps_values_of(written.logical()) {
+            return Ok(());
+        }
+        self.conflict(location, Conflict::Logical { read, written })
     }
 
     fn require_one(
@@ -200,6 +230,9 @@ impl<'a> Comparison<'a> {
     }
 
     fn conflict(&mut self, location: Location<'a>, conflict: Conflict<'a>) -> Result<(), TooCostly> {
+        if matches!(conflict, Conflict::Logical { .. }) != (self.search == Search::LogicalTypes) {
+            return Ok(());
+        }
         self.conditions.push(Condition { location, candidates_left: 0, cause: Cause::Conflict(conflict) });
         self.steps.take(STORING_STEPS)
     }
@@ -259,8 +292,9 @@ impl<'a> Comparison<'a> {
     }
 
     fn reason(&self, conflict: Conflict<'_>) -> String {
-        let either =
-            |backward, forward| if self.direction == Direction::Backward { backward } else { forward };
+        let either = |backward, forward| {
+            if self.search == Search::Incompatible(Direction::Forward) { forward } else { backward }
+        };
         let (reader, writer) = (either("new", "old"), either("old", "new"));
         match conflict {
             Conflict::Type { read, written } => {
@@ -285,6 +319,11 @@ impl<'a> Comparison<'a> {
                 "the new schema removes this field, which has no default in the old schema; keep it, or first register a version with a default",
             )
             .into(),
+            Conflict::Logical { read, written } => format!(
+                "the logical type changes from {} to {}, and Avro converts no values, so readers can get wrong ones; keep the type, and add a field for the new one",
+                written.logical().name(),
+                read.logical().name()
+            ),
             Conflict::SeveralFields => format!(
                 "its name and aliases in the {reader} schema match the fields of the {writer} schema more than once; {}",
                 either("remove an alias", "first register a version without the alias")

@@ -3,7 +3,11 @@
 //! No declared length or count is allocated. Values such as null have no size, so a tiny payload can hold any number
 //! of them. The limit of the JSON ends those, and a check counts them.
 
-use super::schema::{Schema, Type};
+use super::{
+    encode::{Encoder, Notation, WORK_MAX},
+    schema::{Schema, Type},
+    union::may_need_tag,
+};
 use crate::{
     error::Invalid,
     input::{Input, deeper, utf8},
@@ -11,15 +15,18 @@ use crate::{
     mismatch::Mismatch,
 };
 
+/// A larger object gets its tag without a trial, because its parsed JSON would take much memory.
+const TRIAL_BYTES_MAX: usize = 64 << 10;
+
 pub(crate) fn decode(schema: &Schema, payload: &[u8], json: &mut Json) -> Result<(), Invalid> {
-    Decoder { schema, input: Input(payload), json: Some(json), values_left: usize::MAX }
+    Decoder { schema, input: Input(payload), json: Some(json), values_left: usize::MAX, trial_work: 0 }
         .root()
         .map_err(|it| it.reason)
 }
 
 pub(super) fn validate(schema: &Schema, payload: &[u8]) -> Result<(), Mismatch> {
     let values_left = payload.len().saturating_mul(64).max(1024);
-    Decoder { schema, input: Input(payload), json: None, values_left }.root()
+    Decoder { schema, input: Input(payload), json: None, values_left, trial_work: 0 }.root()
 }
 
 struct Decoder<'a> {
@@ -27,6 +34,8 @@ struct Decoder<'a> {
     input: Input<'a>,
     json: Option<&'a mut Json>,
     values_left: usize,
+    /// The work that was spent to find out which values need a tag.
+    trial_work: usize,
 }
 
 impl<'a> Decoder<'a> {
@@ -44,10 +53,16 @@ impl<'a> Decoder<'a> {
         self.values_left = self.values_left.checked_sub(1).ok_or("it has too many values for its size")?;
         loop {
             of = match of {
-                Type::Union(branches) => self.input.choose(branches, "union branch")?,
+                Type::Union(branches) => {
+                    let branch = self.input.choose(branches, "union branch")?;
+                    if self.json.is_some() && may_need_tag(self.schema, branches, branch) {
+                        return self.branch(of, branch, depth);
+                    }
+                    branch
+                }
                 Type::Named(index) => &self.schema.named[*index].of,
-                Type::Array(items) => return self.blocks(items, false, deeper(depth)?),
-                Type::Map(values) => return self.blocks(values, true, deeper(depth)?),
+                Type::Array(items) => return self.blocks(items, false, deeper(depth)?).map(drop),
+                Type::Map(values) => return self.blocks(values, true, deeper(depth)?).map(drop),
                 Type::Record(names, fields) => {
                     let depth = deeper(depth)?;
                     self.write(|json| json.raw("{"))?;
@@ -60,6 +75,32 @@ impl<'a> Decoder<'a> {
                 _ => return self.scalar(of),
             };
         }
+    }
+
+    /// Writes a value of a union, with a tag unless the plain value is known to get the same branch again.
+    fn branch(&mut self, union: &Type, branch: &'a Type, depth: usize) -> Result<(), Mismatch> {
+        let (schema, start) = (self.schema, self.text().len());
+        let keys = match schema.resolve(branch) {
+            Type::Map(values) => Some(self.blocks(values, true, deeper(depth)?)?),
+            record @ Type::Record(names, _) => {
+                self.value(record, depth)?;
+                Some(Keys { count: names.list.len(), last: names.list.last().map(String::as_str) })
+            }
+            scalar => self.scalar(scalar).map(|()| None)?,
+        };
+        let (branches, json) = (union.branches(), &self.text()[start..]);
+        let allowance =
+            (self.text().len() + 4096).saturating_mul(64).min(WORK_MAX).saturating_sub(self.trial_work);
+        let mut encoder = Encoder::new(schema, Notation::Strict, allowance.saturating_sub(branches.len()));
+        let is_own = |it: &Type| std::ptr::eq(it, branch);
+        let is_plain = encoder.work_left > 0
+            && match keys {
+                Some(keys) if !branches.iter().any(|it| keys.may_select(schema, branch, it)) => true,
+                Some(_) if json.len() > TRIAL_BYTES_MAX => false,
+                _ => encoder.branch_for(union, json, depth).is_some_and(|it| is_own(&branches[it])),
+            };
+        self.trial_work += allowance - encoder.work_left;
+        if is_plain { Ok(()) } else { self.write(|json| json.wrap(start, schema.tag(branch))) }
     }
 
     fn scalar(&mut self, of: &Type) -> Result<(), Mismatch> {
@@ -103,13 +144,13 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn blocks(&mut self, of: &'a Type, is_map: bool, depth: usize) -> Result<(), Mismatch> {
+    fn blocks(&mut self, of: &'a Type, is_map: bool, depth: usize) -> Result<Keys<'a>, Mismatch> {
         self.write(|json| json.raw(if is_map { "{" } else { "[" }))?;
-        let mut index = 0;
+        let mut keys = Keys { count: 0, last: None };
         loop {
             let count = self.input.signed()?;
             if count == 0 {
-                return self.write(|json| json.raw(if is_map { "}" } else { "]" }));
+                return self.write(|json| json.raw(if is_map { "}" } else { "]" })).map(|()| keys);
             }
             if count < 0 {
                 let _block_bytes = self.input.signed()?;
@@ -118,12 +159,13 @@ impl<'a> Decoder<'a> {
                 if is_map {
                     let key = utf8(self.bytes()?)?;
                     self.write(|json| json.key(key))?;
+                    keys.last = Some(key);
                 } else {
                     self.write(Json::item)?;
                 }
                 // The broker logs the error, so it has the position of a map's entry instead of the key.
-                self.value(of, depth).map_err(|it| it.at(index))?;
-                index += 1;
+                self.value(of, depth).map_err(|it| it.at(keys.count))?;
+                keys.count += 1;
             }
         }
     }
@@ -133,7 +175,33 @@ impl<'a> Decoder<'a> {
         self.input.take(length)
     }
 
+    fn text(&self) -> &str {
+        self.json.as_deref().map_or("", Json::as_str)
+    }
+
     fn write(&mut self, write: impl FnOnce(&mut Json) -> Result<(), Invalid>) -> Result<(), Mismatch> {
         Ok(self.json.as_deref_mut().map_or(Ok(()), write)?)
+    }
+}
+
+/// A summary of the keys of a decoded record or map. It spares most objects a trial with the encoder.
+struct Keys<'a> {
+    count: usize,
+    last: Option<&'a str>,
+}
+
+impl Keys<'_> {
+    /// Whether an object of the branch `own` may look like the tag of `other`, or have exactly its fields.
+    fn may_select(&self, schema: &Schema, own: &Type, other: &Type) -> bool {
+        if self.count == 1 && self.last == Some(schema.tag(other)) {
+            return true;
+        }
+        let Type::Record(names, _) = schema.resolve(other) else { return false };
+        !std::ptr::eq(own, other)
+            && names.list.len() == self.count
+            && match schema.resolve(own) {
+                Type::Record(own, _) => own.set_hash == names.set_hash,
+                _ => self.last.is_none_or(|it| names.position(it).is_some()),
+            }
     }
 }

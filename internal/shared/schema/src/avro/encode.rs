@@ -10,42 +10,81 @@ use ottla_lean::LeanSort;
 use super::{
     logical::Logical,
     put_bytes, put_long,
-    schema::{Field, Names, Schema, Type, split_name},
+    schema::{Field, Names, Schema, Type},
+    union::{self, Attempt},
 };
-use crate::{SCHEMA_BYTES_MAX, input::deeper, json::node::Node, mismatch::Mismatch};
+use crate::{SCHEMA_BYTES_MAX, input::deeper, json::node::Node, mismatch::Mismatch, number};
 
 /// The work for a value, and for a branch that does not fit. The unit is one byte of text.
 const VALUE_WORK: usize = 8;
 const FAILURE_WORK: usize = 64;
+/// The allowance of one record stops growing here.
+pub(super) const WORK_MAX: usize = 1 << 28;
 
-pub(super) fn encode(schema: &Schema, json: &str) -> Result<Vec<u8>, Mismatch> {
-    let value = Node::parse(json)?;
-    let work_left = json.len().saturating_mul(256).min(1 << 28) + 2 * SCHEMA_BYTES_MAX;
-    let mut encoder = Encoder { schema, output: Vec::new(), work_left, in_default: false };
-    // Confluent's serializers leave out the length if the whole schema is "bytes".
-    if let Type::Bytes(logical) = schema.root {
-        return logical.parse_bytes(&value, None).ok_or_else(|| encoder.mismatch(&schema.root, &value));
-    }
-    encoder.value(&schema.root, &value, 0)?;
+pub(super) fn encode(schema: &Schema, json: &str, bytes_max: usize) -> Result<Vec<u8>, Mismatch> {
+    let value = Node::parse_record(json)?;
+    let work = json.len().saturating_mul(256).min(WORK_MAX) + 2 * SCHEMA_BYTES_MAX;
+    let mut encoder = Encoder { bytes_max, ..Encoder::new(schema, Notation::Loose, work) };
+    let result = encoder.root(&value);
+    encoder.check_size().and(result)?;
     // The broker would refuse a payload with too many values that have no size.
     super::decode::validate(schema, &encoder.output)?;
     Ok(encoder.output)
 }
 
-struct Encoder<'a> {
-    schema: &'a Schema,
-    output: Vec<u8>,
-    work_left: usize,
-    /// A default has one character for each byte, and may have unknown fields.
-    in_default: bool,
+/// The rules for the JSON of a value.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Notation {
+    /// A number has no quotes, and an integer has only digits.
+    Strict,
+    /// Also takes `"42"` and `42.0` as numbers. A union first tries all its branches strictly.
+    Loose,
+    /// A default has one character for each byte, has no tags, and may have unknown fields.
+    Default,
+    /// A default as Java checks it: any string counts as bytes, and a time must be a number. The output is unusable.
+    JavaDefault,
 }
 
-impl Encoder<'_> {
+pub(super) struct Encoder<'a> {
+    schema: &'a Schema,
+    notation: Notation,
+    output: Vec<u8>,
+    bytes_max: usize,
+    pub work_left: usize,
+    /// A value fits two branches. The enclosing unions then try no further branch.
+    is_ambiguous: bool,
+}
+
+impl<'a> Encoder<'a> {
+    pub fn new(schema: &'a Schema, notation: Notation, work_left: usize) -> Self {
+        Self { schema, notation, output: Vec::new(), bytes_max: usize::MAX, work_left, is_ambiguous: false }
+    }
+
+    /// Succeeds if the value fits the type.
+    pub fn check(&mut self, of: &Type, value: &Node) -> Result<(), Mismatch> {
+        self.output.clear();
+        self.value(of, value, 0)
+    }
+
+    /// The index of the branch that this JSON gets.
+    pub fn branch_for(&mut self, union: &Type, json: &str, depth: usize) -> Option<usize> {
+        self.spend(json.len()).ok()?;
+        self.union(union, &Node::parse(json).ok()?, depth).ok()
+    }
+
+    fn root(&mut self, value: &Node) -> Result<(), Mismatch> {
+        let root = &self.schema.root;
+        let Type::Bytes(logical) = root else { return self.value(root, value, 0) };
+        // Confluent's serializers leave out the length if the whole schema is "bytes".
+        self.output = logical.parse_bytes(value, None).ok_or_else(|| self.mismatch(root, value))?;
+        Ok(())
+    }
+
     fn value(&mut self, of: &Type, value: &Node, depth: usize) -> Result<(), Mismatch> {
         let length = if let Node::String(text) | Node::Number(text) = value { text.len() } else { 0 };
         self.spend(VALUE_WORK + length)?;
         match (self.schema.resolve(of), value) {
-            (Type::Union(_), _) => self.union(of, value, depth)?,
+            (Type::Union(_), _) => _ = self.union(of, value, depth)?,
             (Type::Record(names, fields), Node::Object(_)) => {
                 self.record(names, fields, value, deeper(depth)?)?
             }
@@ -75,8 +114,9 @@ impl Encoder<'_> {
     }
 
     fn scalar(&mut self, of: &Type, value: &Node) -> Option<()> {
+        let (notation, in_default) = (self.notation, self.in_default());
         let output = &mut self.output;
-        let bytes = |logical: &Logical, size| match self.in_default {
+        let bytes = |logical: &Logical, size| match in_default {
             true => value.as_str()?.chars().map(|it| u8::try_from(it).ok()).collect(),
             false => logical.parse_bytes(value, size),
         };
@@ -84,12 +124,13 @@ impl Encoder<'_> {
             (Type::Null, Node::Null) => {}
             (Type::Boolean, &Node::Boolean(value)) => output.push(value.into()),
             (Type::Int(logical), _) => {
-                put_long(output, i32::try_from(logical.parse_integer(value)?).ok()?.into())
+                put_long(output, i32::try_from(integer(value, *logical, notation)?).ok()?.into())
             }
-            (Type::Long(logical), _) => put_long(output, logical.parse_integer(value)?),
-            (Type::Float, _) => output.extend(float::<f32>(value, self.in_default)?.to_le_bytes()),
-            (Type::Double, _) => output.extend(float::<f64>(value, self.in_default)?.to_le_bytes()),
+            (Type::Long(logical), _) => put_long(output, integer(value, *logical, notation)?),
+            (Type::Float, _) => output.extend(float::<f32>(value, notation)?.to_le_bytes()),
+            (Type::Double, _) => output.extend(float::<f64>(value, notation)?.to_le_bytes()),
             (Type::String, Node::String(text)) => put_bytes(output, text.as_bytes()),
+            (Type::Bytes(_) | Type::Fixed(..), Node::String(_)) if notation == Notation::JavaDefault => {}
             (Type::Bytes(logical), _) => put_bytes(output, &bytes(logical, None)?),
             (Type::Fixed(size, logical), _) => {
                 output.extend(bytes(logical, Some(*size)).filter(|it| it.len() == *size)?)
@@ -114,8 +155,8 @@ impl Encoder<'_> {
         for (name, value) in object.members() {
             self.spend(VALUE_WORK)?;
             let reason = match names.position(name).map(|at| values[at].replace(value)) {
-                None if !self.in_default => "the schema has no such field",
-                Some(Some(_)) if !self.in_default => "it appears twice",
+                None if !self.in_default() => "the schema has no such field",
+                Some(Some(_)) if !self.in_default() => "it appears twice",
                 _ => continue,
             };
             return Err(Mismatch::from(reason).within(name));
@@ -132,66 +173,129 @@ impl Encoder<'_> {
 
     fn default(&mut self, field: &Field, depth: usize) -> Result<(), Mismatch> {
         let default = field.default.as_ref().ok_or("it is missing, and has no default")?;
-        let was_in_default = mem::replace(&mut self.in_default, true);
-        let result = self.value(&field.of, default, depth);
-        self.in_default = was_in_default;
-        match result {
-            Err(error) if !was_in_default => {
-                Err(format!("it is missing, and its default is unusable: {}", error.reason).into())
-            }
-            result => result,
+        if self.in_default() {
+            return self.value(&field.of, default, depth);
         }
+        let outer = mem::replace(&mut self.notation, Notation::Default);
+        let result = self.value(&field.of, default, depth);
+        self.notation = outer;
+        result.map_err(|it| format!("it is missing, and its default is unusable: {}", it.reason).into())
     }
 
-    fn union(&mut self, union: &Type, value: &Node, depth: usize) -> Result<(), Mismatch> {
+    /// Returns the index of the branch.
+    fn union(&mut self, union: &Type, value: &Node, depth: usize) -> Result<usize, Mismatch> {
         let branches = union.branches();
         self.spend(branches.len())?;
-        let mut attempts = Vec::new();
-        for (index, branch) in branches.iter().enumerate() {
-            attempts.extend(rank(self.schema.resolve(branch), value).map(|rank| (rank, index, value)));
-            if let [(key, inner)] = value.members()
-                && !self.in_default
-            {
-                let tag = self.schema.tag(branch);
-                let rank = if key == tag {
-                    Some(Rank::Tag)
-                } else {
-                    (key == split_name(tag).1).then_some(Rank::ShortTag)
-                };
-                attempts.extend(rank.map(|rank| (rank, index, inner)));
+        let mut attempts = match self.in_default() {
+            true => union::plain_attempts(self.schema, branches, value),
+            false => union::attempts(self.schema, branches, value),
+        };
+        if self.notation == Notation::Loose && attempts.len() > 1 {
+            self.notation = Notation::Strict;
+            let result = self.first_fit(union, value, &attempts, depth);
+            self.notation = Notation::Loose;
+            if result.is_ok() || self.is_ambiguous {
+                return result;
             }
+            // A float would round a quoted number that a double keeps.
+            attempts.lean_sort_by_key(|it| (it.rank, branches[it.index] == Type::Float, it.index));
         }
-        if !self.in_default {
-            attempts.lean_sort_by_key(|it| (it.0, it.1));
-        }
-        let (start, mut best) = (self.output.len(), None::<Mismatch>);
-        for &(rank, index, value) in &attempts {
-            put_long(&mut self.output, index as i64);
-            let Err(error) = self.value(&branches[index], value, depth) else { return Ok(()) };
-            self.output.truncate(start);
-            self.spend(FAILURE_WORK)?;
-            // The author probably meant the branch that fits furthest.
-            if attempts.len() == 1
-                || rank >= Rank::Tag
-                || error.path.depth() > best.as_ref().map_or(0, |it| it.path.depth())
-            {
-                best = Some(error);
-            }
-            if rank == Rank::Tag {
-                break;
+        self.first_fit(union, value, &attempts, depth)
+    }
+
+    fn first_fit(
+        &mut self,
+        union: &Type,
+        value: &Node,
+        attempts: &[Attempt<'_>],
+        depth: usize,
+    ) -> Result<usize, Mismatch> {
+        let (branches, start) = (union.branches(), self.output.len());
+        let (mut best, mut best_score) = (None, (false, 0));
+        for (at, attempt) in attempts.iter().enumerate() {
+            let Some(error) = self.attempt(branches, attempt, depth)? else {
+                if !self.in_default() {
+                    self.refuse_tie(branches, attempt, &attempts[at + 1..], start, depth)?;
+                }
+                return Ok(attempt.index);
+            };
+            // The author probably meant the branch of the tag, or else the branch that fits furthest.
+            let score = (attempt.has_tag(), error.path.depth());
+            if attempts.len() == 1 || score > best_score {
+                (best, best_score) = (Some(error), score);
             }
         }
         Err(best.unwrap_or_else(|| self.mismatch(union, value)))
     }
 
+    /// Writes the branch, or returns the reason why it does not fit. An error ends the whole encoding.
+    fn attempt(
+        &mut self,
+        branches: &[Type],
+        attempt: &Attempt<'_>,
+        depth: usize,
+    ) -> Result<Option<Mismatch>, Mismatch> {
+        let start = self.output.len();
+        put_long(&mut self.output, attempt.index as i64);
+        match self.value(&branches[attempt.index], attempt.value, depth) {
+            Err(error) if !self.is_ambiguous => {
+                self.spend(FAILURE_WORK)?;
+                self.output.truncate(start);
+                Ok(Some(error))
+            }
+            result => result.map(|()| None),
+        }
+    }
+
+    /// Fails if another branch fits as well as the chosen one, whose output begins at `start`.
+    fn refuse_tie(
+        &mut self,
+        branches: &[Type],
+        chosen: &Attempt<'_>,
+        others: &[Attempt<'_>],
+        start: usize,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
+        let (schema, mut written) = (self.schema, None);
+        for other in others.iter().filter(|it| chosen.ties_with(it, schema, branches)) {
+            written.get_or_insert_with(|| self.output.split_off(start));
+            if self.attempt(branches, other, depth)?.is_none() {
+                self.is_ambiguous = true;
+                let [first, second] = [chosen.index, other.index].map(|it| schema.tag(&branches[it]));
+                return Err(format!(
+                    r#"it fits both {first} and {second}; name the branch, as in {{"{first}": VALUE}}"#
+                )
+                .into());
+            }
+        }
+        self.output.extend(written.unwrap_or_default());
+        Ok(())
+    }
+
+    fn in_default(&self) -> bool {
+        matches!(self.notation, Notation::Default | Notation::JavaDefault)
+    }
+
     fn spend(&mut self, work: usize) -> Result<(), Mismatch> {
         self.work_left = self.work_left.saturating_sub(work);
-        if self.work_left == 0 { Err("it is too costly to encode".into()) } else { Ok(()) }
+        if self.work_left == 0 { Err("it is too costly to encode".into()) } else { self.check_size() }
+    }
+
+    fn check_size(&self) -> Result<(), Mismatch> {
+        if self.output.len() > self.bytes_max {
+            return Err(format!("it takes more than {} bytes", self.bytes_max).into());
+        }
+        Ok(())
     }
 
     fn mismatch(&self, of: &Type, value: &Node) -> Mismatch {
         let resolved = self.schema.resolve(of);
         let expected = match resolved {
+            Type::Int(_) | Type::Long(_) if self.in_default() => None,
+            Type::Bytes(_) if self.in_default() => Some("a string of characters up to U+00FF".into()),
+            Type::Fixed(size, _) if self.in_default() => {
+                Some(format!("a string of {size} characters up to U+00FF"))
+            }
             Type::Int(logical) | Type::Long(logical) => logical.describe(),
             Type::Bytes(logical) => logical.describe().or_else(|| Some("bytes in Base64".into())),
             Type::Fixed(size, logical) => {
@@ -215,37 +319,23 @@ impl Encoder<'_> {
     }
 }
 
-/// The order in which a union tries its branches. It prefers a branch that keeps the value as it is.
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-enum Rank {
-    Exact,
-    General,
-    Converted,
-    Tag,
-    ShortTag,
+fn integer(value: &Node, logical: Logical, notation: Notation) -> Option<i64> {
+    match (value, notation) {
+        (Node::Number(text), Notation::Loose) => number::integer(text),
+        // A time takes no quoted number, because "20240131" probably does not count days.
+        (Node::String(text), Notation::Loose) if logical == Logical::None => number::integer(text),
+        (_, Notation::JavaDefault) => value.as_i64(),
+        _ => logical.parse_integer(value),
+    }
 }
 
-fn rank(branch: &Type, value: &Node) -> Option<Rank> {
-    Some(match (branch, value) {
-        (Type::Null, Node::Null) => Rank::Exact,
-        (Type::Null, _) | (_, Node::Null) => return None,
-        (Type::Record(_, fields), _) if fields.len() != value.members().len() => Rank::Converted,
-        (Type::String | Type::Map(_), _) | (Type::Double, Node::Number(_)) => Rank::General,
-        (Type::Float | Type::Double | Type::Bytes(_) | Type::Fixed(..), _) => Rank::Converted,
-        (Type::Int(logical) | Type::Long(logical), Node::Number(_)) if *logical != Logical::None => {
-            Rank::General
+fn float<T: std::str::FromStr + Into<f64> + Copy>(value: &Node, notation: Notation) -> Option<T> {
+    match (value, notation) {
+        (Node::Number(text), _) | (Node::String(text), Notation::Loose) => number::float(text),
+        (Node::String(text), Notation::Strict) if !matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {
+            None
         }
-        _ => Rank::Exact,
-    })
-}
-
-/// Java's parser allows any number in quotes as a default.
-fn float<T: std::str::FromStr + Into<f64> + Copy>(value: &Node, in_default: bool) -> Option<T> {
-    match value {
-        Node::Number(text) => text.parse().ok().filter(|&it: &T| it.into().is_finite()),
-        Node::String(text) if in_default || matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {
-            text.parse().ok()
-        }
-        _ => None,
+        // Java's parser allows any number in quotes as a default.
+        _ => value.as_str()?.parse().ok(),
     }
 }

@@ -1,5 +1,7 @@
 //! Avro's logical types. One that is unknown or does not fit its value is ignored, as the specification requires.
 
+use std::f64::consts::LOG10_2;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use num_bigint::BigInt;
 
@@ -49,6 +51,63 @@ impl Logical {
             ("fixed", "uuid") if size() == Some(16) => Self::Uuid,
             ("fixed", "duration") if size() == Some(12) => Self::Duration,
             _ => Self::None,
+        }
+    }
+
+    /// The mistake in a standard logical type, if it has one.
+    pub fn mistake(schema: &Node) -> Option<&'static str> {
+        let name = schema["logicalType"].as_str()?;
+        let is_time = matches!(
+            name.rsplit_once('-'),
+            Some(("time" | "timestamp" | "local-timestamp", "millis" | "micros" | "nanos"))
+        );
+        let is_standard = is_time
+            || matches!(name, "date" | "decimal" | "big-decimal" | "duration")
+            || (name == "uuid" && schema["type"].as_str() != Some("string"));
+        match Self::of(schema) {
+            Self::None if is_standard => {
+                Some("the logical type does not fit its type, so it has no effect; correct or remove it")
+            }
+            Self::Decimal { scale, .. } => {
+                let size = schema["size"].as_i64().filter(|_| schema["type"].as_str() == Some("fixed"));
+                let digits_max = size.map_or(i64::MAX, |it| ((8.0 * it as f64 - 1.0) * LOG10_2) as i64);
+                let is_valid = scale >= 0
+                    && schema["precision"]
+                        .as_i64()
+                        .is_some_and(|it| (scale.max(1)..=digits_max).contains(&it));
+                (!is_valid).then_some("clients refuse or ignore this decimal; give it a precision that fits its size, and a scale from 0 to the precision")
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether each value of `old` means the same with this logical type.
+    pub fn keeps_values_of(self, old: Self) -> bool {
+        match (self, old) {
+            (
+                Self::Decimal { scale, precision },
+                Self::Decimal { scale: old_scale, precision: old_precision },
+            ) => scale == old_scale && precision >= old_precision,
+            _ => self == old,
+        }
+    }
+
+    pub fn name(self) -> String {
+        let time = |kind: &str, units: i64| match units {
+            1000 => format!("{kind}-millis"),
+            1_000_000 => format!("{kind}-micros"),
+            _ => format!("{kind}-nanos"),
+        };
+        match self {
+            Self::None => "none".into(),
+            Self::Date => "date".into(),
+            Self::Time(units) => time("time", units),
+            Self::Timestamp(units) => time("timestamp", units),
+            Self::LocalTimestamp(units) => time("local-timestamp", units),
+            Self::Decimal { scale, precision } => format!("decimal (precision {precision}, scale {scale})"),
+            Self::BigDecimal => "big-decimal".into(),
+            Self::Uuid => "uuid".into(),
+            Self::Duration => "duration".into(),
         }
     }
 
@@ -173,7 +232,8 @@ impl Logical {
 /// Returns the unscaled number in two's complement, and the scale. Without a given scale, the text decides.
 fn parse_decimal(value: &Node, scale: Option<i64>, precision: u32) -> Option<(Vec<u8>, i64)> {
     let (Node::String(text) | Node::Number(text)) = value else { return None };
-    let (sign, text) = text.strip_prefix('-').map_or(("", &**text), |rest| ("-", rest));
+    let text = text.trim_ascii();
+    let (sign, text) = text.split_at(text.starts_with(['+', '-']).into());
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = [whole, fraction].concat();

@@ -5,15 +5,18 @@
 
 mod compare;
 mod decode;
+mod defaults;
 mod encode;
 mod logical;
 mod parse;
 mod print;
 mod schema;
+mod union;
 
 pub(crate) use decode::decode;
 pub(crate) use schema::Schema;
 
+use self::{compare::Search, parse::Flaws};
 use crate::{
     Difference, Direction, Import, Steps, TooCostly,
     error::printable,
@@ -27,20 +30,35 @@ pub(crate) struct Definition {
     canonical: Box<str>,
     /// `None` without imports.
     inlined: Option<Box<str>>,
+    /// `None` without imports.
+    resolved: Option<Box<str>>,
     normalized: Box<str>,
+    flaws: Flaws,
 }
 
 impl Definition {
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, String> {
-        let (schema, qualified, imported) =
+        let (schema, qualified, imported, flaws) =
             Schema::parse_strictly(text, imports).map_err(|it| printable(&it))?;
+        let has_namespaces = schema.named.iter().any(|it| it.name.contains('.'));
         Ok(Self {
             schema,
             text: compact(&node::without_comments(text)),
             canonical: print::canonical(&qualified).into(),
             inlined: (!imported.is_empty()).then(|| print::inlined(&qualified, &imported).into()),
+            resolved: (!imported.is_empty())
+                .then(|| print::resolved(&qualified, &imported, has_namespaces).into()),
             normalized: print::normalized(&qualified).into(),
+            flaws,
         })
+    }
+
+    pub fn check_new(&self) -> Result<(), String> {
+        self.flaws.refusal.clone().map_or_else(|| defaults::check(&self.schema), Err)
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        [self.flaws.warnings.clone(), defaults::warnings(&self.schema)].concat()
     }
 
     pub fn text(&self) -> &str {
@@ -53,6 +71,10 @@ impl Definition {
 
     pub fn inlined(&self) -> Vec<u8> {
         self.inlined.as_ref().unwrap_or(&self.canonical).as_bytes().into()
+    }
+
+    pub fn resolved(&self) -> String {
+        self.resolved.as_deref().unwrap_or(&self.text).into()
     }
 
     pub fn has_record(&self, name: &str) -> bool {
@@ -69,7 +91,11 @@ impl Definition {
         direction: Direction,
         steps: &mut Steps,
     ) -> Result<Vec<Difference>, TooCostly> {
-        compare::differences(&self.schema, &old.schema, direction, steps)
+        compare::differences(&self.schema, &old.schema, Search::Incompatible(direction), steps)
+    }
+
+    pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
+        compare::differences(&self.schema, &old.schema, Search::LogicalTypes, steps)
     }
 
     pub fn validate(&self, payload: &[u8]) -> Result<(), String> {
@@ -83,7 +109,11 @@ impl Definition {
     }
 
     pub fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, String> {
-        encode::encode(&self.schema, json).map_err(|it| printable(&it.to_string()))
+        self.encode_within(json, usize::MAX)
+    }
+
+    pub fn encode_within(&self, json: &str, bytes_max: usize) -> Result<Vec<u8>, String> {
+        encode::encode(&self.schema, json, bytes_max).map_err(|it| printable(&it.to_string()))
     }
 
     pub fn memory(&self) -> usize {
@@ -92,7 +122,10 @@ impl Definition {
             + self.text.len()
             + self.canonical.len()
             + self.inlined.as_deref().map_or(0, str::len)
+            + self.resolved.as_deref().map_or(0, str::len)
             + self.normalized.len()
+            + schema::strings_memory(self.flaws.refusal.as_slice())
+            + schema::strings_memory(&self.flaws.warnings)
     }
 }
 

@@ -4,7 +4,7 @@
 //! for schemas from other parsers: `{"type": NAME}` is a reference, a namespace may have characters such as `-`, and a
 //! record counts as defined within its own fields when a short name is looked up.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, mem};
 
 use ottla_lean::{LeanSort, SortedMap};
 
@@ -15,13 +15,21 @@ use super::{
 use crate::{
     Import,
     error::Invalid,
-    format::{NAME_BYTES_MAX, full_name},
+    format::{DIFFERENCES_MAX, NAME_BYTES_MAX, full_name},
     json::node::{Node, without_comments},
     mismatch::Mismatch,
 };
 
 /// The limit for all uses of full names together. Each use repeats the namespace.
 const FULL_NAMES_BYTES_MAX: usize = 8 << 20;
+
+/// The parts of a valid schema that clients may be unable to load. Its imports do not count.
+#[derive(Default)]
+pub(super) struct Flaws {
+    /// The first reason to refuse the schema if it is new.
+    pub refusal: Option<String>,
+    pub warnings: Vec<String>,
+}
 
 impl Schema {
     /// Checks only the parts that decoding needs, since another registry has accepted the schema. The order of the
@@ -36,15 +44,21 @@ impl Schema {
     }
 
     /// Also returns the JSON of the root and of the imports, with full names in all definitions, aliases and references.
-    pub(super) fn parse_strictly(root: &str, imports: &[Import]) -> Result<(Self, Node, Vec<Node>), Invalid> {
+    pub(super) fn parse_strictly(
+        root: &str,
+        imports: &[Import],
+    ) -> Result<(Self, Node, Vec<Node>, Flaws), Invalid> {
         let mut parser = Parser { is_strict: true, ..Parser::default() };
         let mut imported = Vec::new();
         for Import { name, text } in imports {
             imported
                 .push(parser.document(text).map_err(|why| format!("in the reference {name:.200}: {why}"))?.1);
         }
+        parser.flaws = Flaws::default();
+        parser.imported = parser.declared.clone();
         let (root, qualified) = parser.document(root).map_err(|it| it.to_string())?;
-        Ok((parser.finish(root)?, qualified, imported))
+        let flaws = mem::take(&mut parser.flaws);
+        Ok((parser.finish(root)?, qualified, imported, flaws))
     }
 }
 
@@ -56,7 +70,12 @@ struct Parser {
     definitions: Vec<Option<Named>>,
     /// The types whose definitions have begun.
     declared: HashSet<usize>,
+    /// The types that only the imports have defined so far.
+    imported: HashSet<usize>,
     full_names_bytes: usize,
+    /// The current field, as `Record.field`.
+    place: Option<String>,
+    flaws: Flaws,
 }
 
 impl Parser {
@@ -72,6 +91,9 @@ impl Parser {
         let name = schema.as_str().or(schema["type"].as_str());
         let name = name
             .ok_or(r#"a type is missing: write a name, a union, or an object with a name as its "type""#)?;
+        if let Some(mistake) = Logical::mistake(schema) {
+            self.warn(mistake);
+        }
         if let Some(primitive) = primitive(name, Logical::of(schema)) {
             return Ok(primitive);
         }
@@ -83,6 +105,7 @@ impl Parser {
                 let full = self.refer(namespace, name)?;
                 let index = self.index(&full);
                 if self.is_strict {
+                    self.check_use(schema, &full, index, namespace);
                     *schema = Node::String(full);
                 }
                 Ok(Type::Named(index))
@@ -114,10 +137,17 @@ impl Parser {
     fn define(&mut self, schema: &mut Node, outer: &str) -> Result<Type, Mismatch> {
         let name = self.qualify(schema["namespace"].as_str().unwrap_or(outer), name_in(&schema["name"])?)?;
         let (namespace, index) = (split_name(&name).0, self.index(&name));
-        self.declared.insert(index);
+        if self.imported.remove(&index) {
+            self.warn(&format!(
+                "a reference also defines {name}, which some clients refuse; write only its name here"
+            ));
+        } else if !self.declared.insert(index) {
+            self.refuse(&format!("the type {name} is defined twice; write only its name the second time"));
+        }
         let aliases = self.aliases(schema, Some(namespace))?;
         if self.is_strict {
             check_full_name(&name)?;
+            name.split('.').for_each(|it| self.check_portable(it));
             aliases.iter().try_for_each(|it| check_length(it).and(check_name(split_name(it).1)))?;
             if primitive(&name, Logical::None).is_some() {
                 return Err(format!("{name} is a primitive type; choose another name").into());
@@ -145,9 +175,12 @@ impl Parser {
         Ok(Type::Named(index))
     }
 
-    fn enumeration(&self, schema: &Node, name: &str) -> Result<Type, Invalid> {
+    fn enumeration(&mut self, schema: &Node, name: &str) -> Result<Type, Invalid> {
         let symbols = schema["symbols"].as_array().ok_or_else(|| format!("{name} has no symbols"))?;
         let symbols = self.names(symbols.iter().collect(), name)?;
+        if schema.get("default").is_some_and(|it| it.as_str().is_none()) {
+            self.warn(&format!("clients refuse or ignore the default of {name}; use one of its symbols"));
+        }
         match schema["default"].as_str() {
             Some(default) if self.is_strict && symbols.position(default).is_none() => {
                 Err(format!("the default {default:.100} is not a symbol of {name}").into())
@@ -162,9 +195,12 @@ impl Parser {
         };
         let names = self.names(nodes.iter().map(|it| &it["name"]).collect(), name)?;
         let mut fields = Vec::with_capacity(nodes.len());
+        let outer = self.place.take();
         for (node, field) in nodes.iter_mut().zip(&names.list) {
+            self.place = Some(format!("{}.{field}", split_name(name).1));
             fields.push(self.field(node, split_name(name).0).map_err(|it| it.within(field))?);
         }
+        self.place = outer;
         Ok(Type::Record(names, fields.into()))
     }
 
@@ -177,18 +213,24 @@ impl Parser {
                 return Err("its order is not ascending, descending or ignore".into());
             }
         }
+        if field.get("logicalType").is_some() && field["type"].get("logicalType").is_none() {
+            self.warn(
+                r#"a logicalType has no effect on a field; write "type": {"type": ..., "logicalType": ...}"#,
+            );
+        }
         Ok(Field {
             of: self.member(field, "type", namespace)?,
             aliases: self.aliases(field, None)?,
-            default: field.get("default").filter(|_| self.is_strict).cloned(),
+            default: field.get("default").cloned(),
         })
     }
 
-    fn names(&self, nodes: Vec<&Node>, owner: &str) -> Result<Box<Names>, Invalid> {
+    fn names(&mut self, nodes: Vec<&Node>, owner: &str) -> Result<Box<Names>, Invalid> {
         let names =
             Names::new(nodes.into_iter().map(|it| name_in(it).map(String::from)).collect::<Result<_, _>>()?);
         if self.is_strict {
             names.list.iter().try_for_each(|it| check_name(it))?;
+            names.list.iter().for_each(|it| self.check_portable(it));
             if let Some(name) = names.duplicate() {
                 return Err(format!("{owner} has {name} twice").into());
             }
@@ -239,6 +281,42 @@ impl Parser {
             self.definitions.push(None);
             self.definitions.len() - 1
         })
+    }
+
+    fn check_use(&mut self, node: &Node, name: &str, index: usize, namespace: &str) {
+        if !self.declared.contains(&index) {
+            self.refuse(&format!(
+                "the type {name} is used before its definition; define it at its first use"
+            ));
+        } else if node.as_str().is_none() {
+            self.warn(&format!(r#"some clients refuse {{"type": "{name}"}} as a type; write only "{name}""#));
+        } else if !namespace.is_empty() && !name.contains('.') {
+            self.warn(&format!(
+                "some clients look for {name} only in {namespace}; give the type a namespace"
+            ));
+        }
+    }
+
+    fn check_portable(&mut self, name: &str) {
+        if !name.is_ascii() || check_name(name).is_err() {
+            self.warn(&format!("some clients refuse the name {name}; use ASCII letters, digits and _, and do not begin with a digit"));
+        }
+    }
+
+    fn refuse(&mut self, reason: &str) {
+        if self.flaws.refusal.is_none() {
+            self.flaws.refusal = Some(self.with_place(reason));
+        }
+    }
+
+    fn warn(&mut self, reason: &str) {
+        if self.is_strict && self.flaws.warnings.len() < DIFFERENCES_MAX {
+            self.flaws.warnings.push(self.with_place(reason));
+        }
+    }
+
+    fn with_place(&self, reason: &str) -> String {
+        format!("{}: {reason}", self.place.as_deref().unwrap_or("schema"))
     }
 
     fn finish(mut self, root: Type) -> Result<Schema, Invalid> {

@@ -1,9 +1,9 @@
-//! Prints the normalised and the canonical form of a valid schema whose names are full names.
+//! Prints the normalised, the canonical and the resolved form of a valid schema whose names are full names.
 //!
-//! Both forms have the standard keys in a fixed order, and then the sorted properties. Registries store the hash of
+//! All forms have the standard keys in a fixed order, and then the sorted properties. Registries store the hash of
 //! the canonical form, so its bytes must never change. For that reason no library writes this JSON.
 
-use std::mem;
+use std::{mem, ops::Range};
 
 use ottla_lean::SortedMap;
 
@@ -28,14 +28,10 @@ pub(super) fn canonical(schema: &Node) -> String {
 
 /// The canonical form that the schema would have if it defined the types that it uses from its imports.
 pub(super) fn inlined(schema: &Node, imports: &[Node]) -> String {
-    let mut printer = Printer { is_canonical: true, ..Printer::default() };
-    for document in imports.iter().chain([schema]) {
-        printer.text.clear();
-        printer.uses.clear();
-        printer.schema(document, "");
-    }
+    let mut printer = Printer { is_canonical: true, separate_within: Some(""), ..Printer::default() };
+    printer.documents(schema, imports);
     let mut used = SortedMap::new();
-    while let Some(name) = printer.uses.pop() {
+    while let Some((name, _)) = printer.uses.pop() {
         if let Some((line, uses)) = printer.definitions.remove(name) {
             used.insert(name, line);
             printer.uses.extend(uses);
@@ -44,23 +40,58 @@ pub(super) fn inlined(schema: &Node, imports: &[Node]) -> String {
     used.values().fold(printer.text, |text, it| text + "\n" + it)
 }
 
+/// A schema that needs no imports: it defines each type at its first use. A long chain of types needs no stack.
+pub(super) fn resolved(schema: &Node, imports: &[Node], has_namespaces: bool) -> String {
+    // A type without a namespace must say so if it can end up within a namespace.
+    let outer = if has_namespaces { "any" } else { "" };
+    let mut printer = Printer { separate_within: Some(outer), ..Printer::default() };
+    printer.documents(schema, imports);
+    let (mut resolved, mut open) = (String::new(), vec![(printer.text, printer.uses.into_iter(), 0)]);
+    while let Some((text, uses, copied)) = open.last_mut() {
+        if let Some((inner, place)) =
+            uses.find_map(|(name, place)| Some((printer.definitions.remove(name)?, place)))
+        {
+            resolved += &text[*copied..place.start];
+            *copied = place.end;
+            open.push((inner.0, inner.1.into_iter(), 0));
+        } else {
+            resolved += &text[*copied..];
+            open.pop();
+        }
+    }
+    resolved
+}
+
+/// The names of the types in a text, and their places.
+type Uses<'a> = Vec<(&'a str, Range<usize>)>;
+
 #[derive(Default)]
 struct Printer<'a> {
     is_canonical: bool,
+    /// If set, named types go to `definitions`, and are printed as if this namespace enclosed them.
+    separate_within: Option<&'a str>,
     text: String,
-    /// The names of the types in `text`.
-    uses: Vec<&'a str>,
+    uses: Uses<'a>,
     /// The text and the uses of each named type.
-    definitions: SortedMap<&'a str, (String, Vec<&'a str>)>,
+    definitions: SortedMap<&'a str, (String, Uses<'a>)>,
 }
 
 impl<'a> Printer<'a> {
+    /// Prints the root, and collects the definitions of all documents.
+    fn documents(&mut self, root: &'a Node, imports: &'a [Node]) {
+        for document in imports.iter().chain([root]) {
+            self.text.clear();
+            self.uses.clear();
+            self.schema(document, "");
+        }
+    }
+
     fn schema(&mut self, schema: &'a Node, namespace: &str) {
         match (schema, schema["type"].as_str()) {
             (Node::Array(branches), _) => self.list(branches, &|this, it| this.schema(it, namespace)),
-            (_, Some("record" | "error" | "enum" | "fixed")) if self.is_canonical => {
+            (_, Some("record" | "error" | "enum" | "fixed")) if self.separate_within.is_some() => {
                 let outer = (mem::take(&mut self.text), mem::take(&mut self.uses));
-                self.named(schema, "");
+                self.named(schema, self.separate_within.unwrap_or_default());
                 let definition =
                     (mem::replace(&mut self.text, outer.0), mem::replace(&mut self.uses, outer.1));
                 self.definitions.entry(schema["name"].as_str().unwrap_or_default()).or_insert(definition);
@@ -82,8 +113,9 @@ impl<'a> Printer<'a> {
                 self.close(schema, &TYPE_KEYS);
             }
             (name, None) => {
-                self.uses.extend(name.as_str());
+                let start = self.text.len();
                 self.value(name);
+                self.uses.extend(name.as_str().map(|it| (it, start..self.text.len())));
             }
         }
     }

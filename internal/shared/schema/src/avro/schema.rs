@@ -1,5 +1,7 @@
 //! The types of a parsed Avro schema.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use ottla_lean::LeanSort;
 
 use super::{heap, logical::Logical};
@@ -44,7 +46,7 @@ pub(super) enum Type {
 pub(super) struct Field {
     pub of: Type,
     pub aliases: Vec<String>,
-    /// It may not fit the type, because Confluent's registry accepts such defaults.
+    /// In a stored or imported schema, it may not fit the type.
     pub default: Option<Node>,
 }
 
@@ -52,17 +54,19 @@ pub(super) struct Field {
 #[derive(PartialEq)]
 pub(super) struct Names {
     pub list: Box<[String]>,
+    /// Equal for the same names in any order.
+    pub set_hash: u64,
     sorted: Vec<usize>,
 }
 
 impl Schema {
     pub(super) fn resolve<'a>(&'a self, of: &'a Type) -> &'a Type {
-        if let Type::Named(index) = of { &self.named[*index].of } else { of }
+        if let Type::Named(index) = of { &self.definition(*index).of } else { of }
     }
 
     /// The name of a branch in a union.
     pub(super) fn tag(&self, of: &Type) -> &str {
-        if let Type::Named(index) = of { &self.named[*index].name } else { of.kind() }
+        if let Type::Named(index) = of { &self.definition(*index).name } else { of.kind() }
     }
 
     /// The type in a message, such as "null or record shop.Order".
@@ -81,9 +85,21 @@ impl Schema {
         let named = |it: &Named| heap(it.name.as_bytes()) + strings_memory(&it.aliases) + it.of.memory();
         self.root.memory() + heap(&self.named) + self.named.iter().map(named).sum::<usize>()
     }
+
+    /// In a schema of another registry, a name can stand for a type without a namespace.
+    fn definition(&self, index: usize) -> &Named {
+        &self.named[if let Type::Named(target) = self.named[index].of { target } else { index }]
+    }
 }
 
 impl Type {
+    pub fn logical(&self) -> Logical {
+        match *self {
+            Self::Int(it) | Self::Long(it) | Self::Bytes(it) | Self::Fixed(_, it) => it,
+            _ => Logical::None,
+        }
+    }
+
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -129,7 +145,9 @@ impl Names {
     pub fn new(list: Vec<String>) -> Self {
         let mut sorted: Vec<_> = (0..list.len()).collect();
         sorted.lean_sort_by_key(|&it| &list[it]);
-        Self { list: list.into(), sorted }
+        let mut hasher = DefaultHasher::new();
+        sorted.iter().for_each(|&it| list[it].hash(&mut hasher));
+        Self { list: list.into(), set_hash: hasher.finish(), sorted }
     }
 
     pub fn position(&self, name: &str) -> Option<usize> {
@@ -150,6 +168,6 @@ pub(super) fn split_name(full: &str) -> (&str, &str) {
     full.rsplit_once('.').unwrap_or(("", full))
 }
 
-fn strings_memory(strings: &[String]) -> usize {
+pub(super) fn strings_memory(strings: &[String]) -> usize {
     heap(strings) + strings.iter().map(|it| heap(it.as_bytes())).sum::<usize>()
 }

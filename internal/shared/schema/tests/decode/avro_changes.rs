@@ -108,3 +108,33 @@ fn a_wide_union_is_too_costly_only_if_all_its_branches_match_each_other() {
     let alike = avro(&format!("[{}]", list(500, |it| record(&format!("n{it}.R"), ""))));
     assert_eq!(alike.differences(&alike, Direction::Backward, &mut Steps::default()), Err(TooCostly));
 }
+
+#[test]
+fn a_changed_scale_or_unit_is_compatible_but_risky() {
+    let holder = |of: &str| avro(&record("R", &format!("{{'name':'f','type':['null','R','double',{of}]}}")));
+    let time = |of, name| format!("{{'type':'{of}','logicalType':'{name}'}}");
+    let decimal = |of, precision, scale| {
+        format!(
+            "{{'type':'{of}','name':'F','size':8,'logicalType':'decimal','precision':{precision},'scale':{scale}}}"
+        )
+    };
+    for (old, new, why) in [
+        (
+            time("long", "timestamp-millis"),
+            time("long", "timestamp-micros"),
+            Some("millis to timestamp-micros"),
+        ),
+        (time("int", "time-millis"), time("long", "time-micros"), Some("from time-millis")),
+        (time("int", "date"), time("int", "date"), None),
+        (decimal("bytes", 9, 2), decimal("bytes", 9, 4), Some("scale 4")),
+        (decimal("fixed", 9, 2), decimal("fixed", 8, 2), Some("precision 8")),
+        (decimal("bytes", 9, 2), decimal("bytes", 12, 2), None),
+        (decimal("bytes", 9, 2), "'string'".into(), Some("to none")),
+    ] {
+        let (old, new) = (holder(&old), holder(&new));
+        let risks = new.risks(&old, &mut Steps::default()).unwrap();
+        assert_eq!((backward(&new, &old).len(), risks.len()), (0, why.iter().len()), "{risks:?}");
+        assert!(why.is_none_or(|why| risks[0].path == "R.f" && risks[0].reason.contains(why)), "{risks:?}");
+    }
+    assert_eq!(holder("'int'").risks(&holder(&record("Gone", "")), &mut Steps::default()), Ok(Vec::new()));
+}

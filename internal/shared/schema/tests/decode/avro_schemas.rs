@@ -63,6 +63,57 @@ fn a_schema_with_references_equals_its_inlined_text() {
     assert_eq!(schema.inlined(), Some(whole.canonical()));
     assert_eq!(whole.inlined(), Some(whole.canonical()));
     assert_eq!(schema.decode(&[], 100), Ok(json("{'f':{'f':{}}}")));
+    assert_eq!((schema.check_new(), schema.warnings()), (Ok(()), Vec::new()));
+    assert_eq!(schema.resolved(), Some(whole.normalized()));
+}
+
+#[test]
+fn a_resolved_schema_defines_each_type_once() {
+    let text = record("a.R", "{'name':'x','type':'Bare'},{'name':'y','type':['Bare','R']}");
+    let schema = parse(&text, &[&record("Bare", "{'name':'d','type':'double','default':0.5}")]).unwrap();
+    let resolved = avro(&schema.resolved().unwrap());
+    assert_eq!((resolved.check_new(), Some(resolved.canonical())), (Ok(()), schema.inlined()));
+}
+
+#[test]
+fn flaws_are_refusals_or_warnings() {
+    let with = |of: &str| avro(&record("R", &format!("{{'name':'f','type':{of}}}")));
+    let symbols = "{'type':'enum','name':'E','symbols':['A']}";
+    for (of, why) in [
+        ("'string','default':null", "expects string, not null"),
+        ("'int','default':'1'", "expects int"),
+        ("'int','default':1.0", "expects int"),
+        ("['null','int'],'default':{'int':1}", "expects null or int"),
+        ("{'type':'int','logicalType':'date'},'default':'2030-01-01'", "expects int"),
+        ("{'type':'bytes','logicalType':'decimal','precision':2},'default':0", "a string"),
+        ("'R','default':{}", "too deeply"),
+        (&format!("{symbols},'default':'B'"), "expects A"),
+        (&format!("[{symbols},{{'type':'map','values':{symbols}}}]"), "E is defined twice"),
+        (&format!("['E',{{'type':'map','values':{symbols}}}]"), "before its definition"),
+    ] {
+        let error = with(of).check_new().unwrap_err();
+        assert!(error.starts_with("R.f: ") && error.contains(why), "{of}: {error}");
+    }
+    for (of, why) in [
+        ("['null','R'],'default':null", None),
+        ("'double','default':'NaN'", None),
+        ("{'type':'string','logicalType':'uuid'}", None),
+        ("{'type':'fixed','name':'F','size':16,'logicalType':'decimal','precision':38}", None),
+        ("{'type':'fixed','name':'F','size':16,'logicalType':'decimal','precision':39}", Some("precision")),
+        ("['int','null'],'default':null", Some("first branch")),
+        ("{'type':'fixed','name':'F','size':2},'default':''", Some("2 characters")),
+        ("{'type':'fixed','name':'a-b.F','size':2}", Some("the name a-b")),
+        ("['null',{'type':'R'}]", Some("write only")),
+        ("'int','logicalType':'date'", Some("no effect on a field")),
+        ("{'type':'int','logicalType':'timestamp-millis'}", Some("does not fit")),
+    ] {
+        let warnings = with(of).warnings();
+        assert_eq!((with(of).check_new(), warnings.len()), (Ok(()), why.iter().len()), "{of}: {warnings:?}");
+        assert!(
+            why.is_none_or(|why| warnings[0].starts_with("R.f: ") && warnings[0].contains(why)),
+            "{warnings:?}"
+        );
+    }
 }
 
 #[test]

@@ -60,6 +60,63 @@ fn unions_keep_the_value_or_follow_the_tag() {
 }
 
 #[test]
+fn only_an_ambiguous_value_names_its_branch() {
+    let event = |name, of| record(name, &format!("{{'name':'id','type':'{of}'}}"));
+    let events = format!(
+        "[{},{},{}]",
+        event("s.Created", "int"),
+        event("s.Cancelled", "int"),
+        event("Note", "string")
+    );
+    let cases: [(&str, &[&str]); 6] = [
+        (&events, &["{'s.Created':{'id':7}}", "{'s.Cancelled':{'id':7}}", "{'id':'7'}"]),
+        ("['null','int','long']", &["null", "5", "{'long':5}", "5000000000"]),
+        (
+            "['long','float','double','string']",
+            &["1", "1.0", "{'float':1.0}", "'1'", "'NaN'", "{'double':'NaN'}"],
+        ),
+        ("['bytes','string']", &["'YQ=='", "{'bytes':'YQ=='}"]),
+        ("['long',{'type':'map','values':'long'}]", &["5", "{'long':5}"]),
+        ("['int','long',{'type':'map','values':'long'}]", &["{'long':5}", "{'map':{'long':5}}", "{'a':5}"]),
+    ];
+    for (schema, values) in cases {
+        for value in values.iter().map(|it| json(it)) {
+            let payload = avro(schema).encode(&value, None).unwrap();
+            assert_eq!(avro(schema).decode(&payload, 100).as_ref(), Ok(&value));
+            crate::mock::check("AVRO", &json(schema), &payload, Ok(&value));
+        }
+    }
+    check(&events, "{'Cancelled':{'id':7}}", Ok(&[2, 14]));
+    let list = format!("['null',{{'type':'array','items':{events}}}]");
+    check(&list, "[{'id':7}]", Err("[0]: it fits both s.Created and s.Cancelled; name the branch"));
+}
+
+#[test]
+fn deep_and_long_values_keep_their_branches() {
+    let twins = ["A", "B"].map(|it| record(it, "{'name':'n','type':['null','A','B']}")).join(",");
+    let schema = avro(&format!("[{twins}]"));
+    let chain = |depth| [vec![2], vec![4; depth], vec![0]].concat();
+    assert_eq!(schema.encode(&schema.decode(&chain(99), usize::MAX).unwrap(), None), Ok(chain(99)));
+    assert!(schema.decode(&chain(199), usize::MAX).is_ok());
+
+    let schema = avro("{'type':'array','items':['boolean','int','long','float','double','string']}");
+    let numbers = format!("[{}]", ["1,0.5"; 10_000].join(","));
+    assert!(schema.decode(&schema.encode(&numbers, None).unwrap(), usize::MAX) == Ok(numbers));
+}
+
+#[test]
+fn numbers_may_have_other_notations() {
+    for value in ["3.0", "'3'", "' +3 '", "0.3E+01"] {
+        check("['null','int']", value, Ok(&[2, 6]));
+        check(&logical("bytes", "decimal", 0), value, Ok(&[1, 44]));
+    }
+    check("'int'", "3.5", Err("expects int"));
+    check("'float'", "-Infinity", Ok(&f32::NEG_INFINITY.to_le_bytes()));
+    check("['float','double']", "'0.1'", Ok(&[&[2], &0.1f64.to_le_bytes()[..]].concat()));
+    check(&logical("int", "date", 0), "'20240131'", Err("a date such as"));
+}
+
+#[test]
 fn times_and_decimals_are_never_rounded() {
     let (time, decimal) = (logical("long", "timestamp-millis", 0), logical("fixed", "decimal", 16));
     check(&time, "'1970-01-01T01:00:00.001+01:00'", Ok(&[2]));
@@ -105,7 +162,7 @@ fn random_logical_values_keep_their_bytes() {
 fn random_payloads_of_random_schemas_keep_their_json() {
     let (mut random, mut valid) = (Rng::with_seed(2), 0);
     for pair in generated_pairs().iter().take(200) {
-        // Random decimals would exceed their precision, and JSON does not tell two decimals of a union apart.
+        // Random decimals would exceed their precision.
         let schema = avro(&pair["old"].as_str().unwrap().replace("decimal", "ignored"));
         for _ in 0..100 {
             let payload: Vec<_> =
@@ -130,6 +187,7 @@ fn work_and_depth_have_limits() {
         record(&format!("R{level}"), &[field("a", inner), field("b", format!("'R{}'", level - 1))].join(","))
     });
     assert!(avro(&doubling).validate(&[]).unwrap_err().contains("too many values"));
+    assert!(avro(&doubling).check_new().unwrap_err().contains("too costly"));
     check(&doubling, "{}", Err("too costly"));
 
     let nested = |depth, leaf| "{'n':".repeat(depth) + leaf + &"}".repeat(depth);

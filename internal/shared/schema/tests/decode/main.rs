@@ -2,6 +2,7 @@
 
 mod avro;
 mod avro_changes;
+mod avro_round_trip;
 mod avro_schemas;
 mod avro_values;
 mod corpus;
