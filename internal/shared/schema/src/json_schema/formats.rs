@@ -37,7 +37,7 @@ fn is_date_time(text: &str) -> bool {
 }
 
 fn is_date(text: &str) -> bool {
-    let Some([year, month @ 1..=12, day @ 1..]) = numbers(text, '-', [4, 2, 2]) else { return false };
+    let Some([year, month @ 1..=12, day @ 1..=31]) = numbers(text, '-', [4, 2, 2]) else { return false };
     day <= match month {
         2 => 28 + i32::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)),
         4 | 6 | 9 | 11 => 30,

@@ -171,7 +171,9 @@ fn backtracking_shares_the_steps_of_a_record() {
     refused(validate(&exponential, &list(100)), "too many steps");
     let names =
         parse(&format!("'patternProperties':{{'^(?=a)(a+)+b':{{}}}},'properties':{{{}:{{}}}}", text(50)));
-    assert_eq!(names.differences(&names, Direction::Backward, &mut Steps::default()), Err(TooCostly));
+    let mut steps = Steps::default();
+    steps.take(Steps::MAX - 10_000).unwrap();
+    assert_eq!(names.differences(&names, Direction::Backward, &mut steps), Err(TooCostly));
 }
 
 #[test]
