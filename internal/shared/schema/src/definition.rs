@@ -172,7 +172,6 @@ impl Definition {
             (Parsed::Avro(new), Parsed::Avro(old)) => new.risks(old, steps),
             (Parsed::Protobuf(new), Parsed::Protobuf(old)) => new.risks(old, steps),
             (Parsed::Json(new), Parsed::Json(old)) => new.risks(old, steps),
-            (Parsed::Protobuf(new), Parsed::Protobuf(old)) => new.risks(old, steps),
             _ => Ok(Vec::new()),
         }
     }
