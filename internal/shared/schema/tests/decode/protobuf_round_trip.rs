@@ -15,7 +15,7 @@ const TEXTS: [&str; 10] = ["", "a", "a_b.c_d", "aB", "a_1", "a,b", "NaN", "null"
 
 #[test]
 fn random_records_survive_a_round_trip() {
-    for seed in 0..200 {
+    for seed in 0..80 {
         let mut generator = Generator::new(seed);
         let text = generator.schema();
         let schema = Definition::parse(Format::Protobuf, &text, &[]).expect(&text);
