@@ -66,10 +66,10 @@ impl<'a> Encoder<'a> {
         self.value(of, value, 0)
     }
 
-    /// The index of the branch that this JSON gets.
+    /// The index of the branch that takes this JSON as a plain value.
     pub fn branch_for(&mut self, union: &Type, json: &str, depth: usize) -> Option<usize> {
         self.spend(json.len()).ok()?;
-        self.union(union, &Node::parse(json).ok()?, depth).ok()
+        self.union(union, &Node::parse(json).ok()?, depth).ok()?
     }
 
     fn root(&mut self, value: &Node) -> Result<(), Mismatch> {
@@ -182,8 +182,8 @@ impl<'a> Encoder<'a> {
         result.map_err(|it| format!("it is missing, and its default is unusable: {}", it.reason).into())
     }
 
-    /// Returns the index of the branch.
-    fn union(&mut self, union: &Type, value: &Node, depth: usize) -> Result<usize, Mismatch> {
+    /// Returns the index of the branch, unless a tag has chosen it.
+    fn union(&mut self, union: &Type, value: &Node, depth: usize) -> Result<Option<usize>, Mismatch> {
         let branches = union.branches();
         self.spend(branches.len())?;
         let mut attempts = match self.in_default() {
@@ -209,7 +209,7 @@ impl<'a> Encoder<'a> {
         value: &Node,
         attempts: &[Attempt<'_>],
         depth: usize,
-    ) -> Result<usize, Mismatch> {
+    ) -> Result<Option<usize>, Mismatch> {
         let (branches, start) = (union.branches(), self.output.len());
         let (mut best, mut best_score) = (None, (false, 0));
         for (at, attempt) in attempts.iter().enumerate() {
@@ -217,7 +217,7 @@ impl<'a> Encoder<'a> {
                 if !self.in_default() {
                     self.refuse_tie(branches, attempt, &attempts[at + 1..], start, depth)?;
                 }
-                return Ok(attempt.index);
+                return Ok((!attempt.has_tag()).then_some(attempt.index));
             };
             // The author probably meant the branch of the tag, or else the branch that fits furthest.
             let score = (attempt.has_tag(), error.path.depth());

@@ -80,16 +80,16 @@ pub(super) fn plain_attempts<'a>(schema: &Schema, branches: &[Type], value: &'a 
 pub(super) fn may_need_tag(schema: &Schema, branches: &[Type], branch: &Type) -> bool {
     let is_distinct = |of: &Type| matches!(of, Type::Null | Type::Boolean | Type::Array(_) | Type::Union(_));
     let own = schema.resolve(branch);
-    let competes = |other: &Type| match (own, other) {
-        (Type::String, _) => matches!(other, Type::Enum { .. }) || other.logical() != Logical::None,
-        // An object can also look like the tag of another branch.
-        (Type::Record(..) | Type::Map(_), _) => !is_distinct(other),
-        (_, Type::Record(..) | Type::Map(_)) => false,
-        _ => !is_distinct(other),
+    let competes = |other: &Type| match (own, schema.resolve(other)) {
+        (Type::String, other) => matches!(other, Type::Enum { .. }) || other.logical() != Logical::None,
+        (_, Type::Record(..) | Type::Map(_)) => matches!(own, Type::Record(..) | Type::Map(_)),
+        // An object can look like a scalar with its tag.
+        (Type::Record(..) | Type::Map(_), _) => may_need_tag(schema, branches, other),
+        (_, other) => !is_distinct(other),
     };
     !is_distinct(own)
         && (branches.len() > SEARCHED_BRANCHES_MAX
-            || branches.iter().any(|it| !std::ptr::eq(it, branch) && competes(schema.resolve(it))))
+            || branches.iter().any(|it| !std::ptr::eq(it, branch) && competes(it)))
 }
 
 fn rank(branch: &Type, value: &Node) -> Option<Rank> {

@@ -83,7 +83,7 @@ fn flaws_are_refusals_or_warnings() {
         ("'string','default':null", "expects string, not null"),
         ("'int','default':'1'", "expects int"),
         ("'int','default':1.0", "expects int"),
-        ("['null','int'],'default':{'int':1}", "expects null or int"),
+        ("['null','int'],'default':{'int':1}", "not an object"),
         ("{'type':'int','logicalType':'date'},'default':'2030-01-01'", "expects int"),
         ("{'type':'bytes','logicalType':'decimal','precision':2},'default':0", "a string"),
         ("'R','default':{}", "too deeply"),
