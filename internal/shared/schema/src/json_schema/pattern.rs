@@ -302,16 +302,20 @@ mod tests {
             let count = random.choice(["", "", "", "*", "+?", "?", "{2}", "{1,2}"]).unwrap();
             format!("({first}{}{second}){count}", random.choice(["", "", "|"]).unwrap())
         }
-        let mut random = fastrand::Rng::with_seed(1);
+        let (mut random, mut too_costly) = (fastrand::Rng::with_seed(1), 0);
         for case in 0..300 {
             let source = source(&mut random, 1 + case % 3);
             let patterns = ["^X$", "(?=^X$)", "(?<=^X$)"].map(|it| compiled(&it.replace('X', &source)));
+            assert!(patterns.iter().all(|it| it.why_unchecked().is_none()), "{source}");
             for length in 0..20 {
                 let text = String::from_iter((0..length % 5).filter_map(|_| random.choice(['a', 'b', 'é'])));
-                let verdicts = patterns.each_ref().map(|it| it.verdict(&text).unwrap());
-                assert_eq!(verdicts, [verdicts[0]; 3], "{source} {text}");
+                let verdicts = patterns.each_ref().map(|it| it.matches(&text, 20_000).0);
+                too_costly += u32::from(verdicts.contains(&None));
+                assert!(verdicts.iter().all(|it| it.is_none() || *it == verdicts[0]), "{source} {text}");
             }
         }
+        // Nested repetitions of parts that may be empty take exponential time.
+        assert!(too_costly < 60, "{too_costly} of 6,000");
     }
 
     #[test]
