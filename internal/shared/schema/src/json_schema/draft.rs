@@ -32,10 +32,10 @@ impl Draft {
     }
 
     /// The draft of a document without `$schema`, if it has a keyword that draft 7 lacks.
+    /// `$defs` proves nothing, because a `$ref` of any draft can point into it.
     pub fn implied(schema: &Value) -> Option<Self> {
         let is_recent = |it: &str| {
-            Self::first_with(it) > Self::V7
-                || matches!(it, "$defs" | "$anchor" | "$dynamicAnchor" | "$recursiveAnchor")
+            Self::first_with(it) > Self::V7 || matches!(it, "$anchor" | "$dynamicAnchor" | "$recursiveAnchor")
         };
         has_keyword(schema, is_recent).then(|| {
             let is_2019 = has_keyword(schema, |it| it.starts_with("$recursive"))

@@ -128,11 +128,11 @@ fn keywords_reveal_the_draft() {
     refused(validate(&pair("string"), "{'a':[1]}"), "a[0]: expected string");
     check_change(&pair("number"), &pair("string"), "$.a[0]");
     for (keywords, is_recent) in [
-        ("'$defs':{}", true),
+        ("'$defs':{}", false),
         ("'allOf':[{'dependentRequired':{}}]", true),
         ("'$recursiveAnchor':true", true),
-        ("'properties':{'prefixItems':{}},'default':{'$defs':1}", false),
-        ("'$schema':'http://json-schema.org/draft-07/schema#','$defs':{}", false),
+        ("'properties':{'prefixItems':{}},'default':{'minContains':1}", false),
+        ("'$schema':'http://json-schema.org/draft-07/schema#','minContains':1", false),
     ] {
         let schema = parse(&format!("'$ref':'#/a','a':{{}},'maximum':0,{keywords}"));
         assert_eq!(validate(&schema, "1").is_err(), is_recent, "{keywords}");
@@ -196,7 +196,7 @@ fn warnings_name_the_unchecked_keywords() {
         ("'format':'colour'", "the format colour is never"),
         ("'contentEncoding':'base64'", "contentEncoding is never"),
         ("'nullable':true", "nullable has no effect"),
-        ("'$schema':'urn:mine','$defs':{}", "the rules of 2020-12"),
+        ("'$schema':'urn:mine','dependentRequired':{}", "the rules of 2020-12"),
         ("'$schema':'http://json-schema.org/draft-07/schema#','prefixItems':[]", "draft-07 lacks it"),
         ("'$ref':'#/a','a':{},'title':'t','minimum':1", "minimum is not checked beside $ref"),
         ("'$ref':'http://json-schema.org/draft-07/schema#'", "meta-schema"),
