@@ -163,14 +163,21 @@ impl Compiler<'_> {
         Repetition { min, max, greedy, sub }: &Repetition,
         is_backward: bool,
     ) -> Option<()> {
-        (0..*min).try_for_each(|_| self.part(sub, is_backward))?;
+        let mut captures = Vec::new();
+        self.find_captures(sub, &mut captures);
+        // In ECMAScript, each iteration begins with empty groups.
+        let iteration = |this: &mut Self| {
+            captures.iter().try_for_each(|slot| this.push(Instruction::Save(*slot)))?;
+            this.part(sub, is_backward)
+        };
+        (0..*min).try_for_each(|_| iteration(self))?;
         let slot =
             if max.is_none() && self.may_be_empty(sub) { Some(self.program.take_slots(1)?) } else { None };
         let mut forks = Vec::new();
         for _ in 0..max.map_or(1, |max| max - min) {
             forks.push(self.reserve()?);
             self.push_if(slot.map(Instruction::Save))?;
-            self.part(sub, is_backward)?;
+            iteration(self)?;
             self.push_if(slot.map(Instruction::Progress))?;
             self.push_if(max.is_none().then_some(Instruction::Jump(forks[0])))?;
         }
@@ -199,6 +206,21 @@ impl Compiler<'_> {
             }
             Group::Reference(_) => self.push(Instruction::Reference(slot?)),
         }
+    }
+
+    /// Adds the slots of the groups in `part` that a back-reference needs.
+    fn find_captures(&mut self, part: &Hir, found: &mut Vec<u16>) {
+        if self.slots.is_empty() {
+            return;
+        }
+        self.parts += 1;
+        if let HirKind::Capture(Capture { index, .. }) = part.kind()
+            && let Some(Group::Capture(_)) = self.groups.get(*index as usize - 1)
+            && let Some(&slot) = self.slots.get(&(*index as usize - 1))
+        {
+            found.extend([slot, slot + 1]);
+        }
+        part.kind().subs().iter().for_each(|it| self.find_captures(it, found));
     }
 
     fn may_be_empty(&self, part: &Hir) -> bool {

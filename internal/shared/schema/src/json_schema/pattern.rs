@@ -281,6 +281,7 @@ mod tests {
             (r"(?<=\1(.))x", "aax", "abx"),
             (r"^(?=(a+?))\1b", "ab", "aab"),
             (r"^(?:(?=(a))b|a)\1$", "a", "aa"),
+            (r"^(?:(a)|b)*\1$", "ab baa", "aba a"),
             ("^(?:(?=a)|b)*a$", "a bba", "b"),
         ] {
             let pattern = compiled(source);
