@@ -23,7 +23,7 @@ fn turning_tiering_off_downloads_or_deletes_the_evicted_records() {
         let (data, bucket) = (dir(), dir());
         let url = format!("--bucket=file://{}", bucket.path().display());
         let broker = Ottla::start(data.path(), &[&url, "--set=log.retention.check.interval.ms=100"]);
-        let shell = Shell::new(&broker.addresses[0].to_string());
+        let shell = Shell::new(broker.addresses[0]);
         let set = |settings: &str| shell.run(&format!("ottla config set --topic=t {settings}"));
         shell.run("ottla topic create t");
         assert_eq!(offsets(&broker), [0, 0, -1, -1]);
@@ -47,7 +47,6 @@ fn turning_tiering_off_downloads_or_deletes_the_evicted_records() {
 fn tiering_needs_a_bucket() {
     let data = dir();
     let broker = Ottla::start(data.path(), &[]);
-    let output = Shell::new(&broker.addresses[0].to_string())
-        .run("ottla topic create t --set remote.storage.enable=true");
+    let output = Shell::new(broker.addresses[0]).run("ottla topic create t --set remote.storage.enable=true");
     assert!(output.contains("runs with --bucket"), "{output}");
 }
