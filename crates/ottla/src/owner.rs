@@ -11,14 +11,13 @@ use std::{
     path::Path,
 };
 
-use ottla_storage_bucket::claims::BUCKET_FILE;
 use ottla_storage_local::{
     STATE_FILE,
     formats::{
         access::ACCESS_FILE,
         backup_marks::LENGTHS_FILE,
         clock::CLOCK_FILE,
-        directory::{LOCK_FILE, lock},
+        directory::{BUCKET_FILE, LOCK_FILE, lock},
         scrub::SCRUB_FILE,
         topic_list::TOPIC_LIST,
         watermark::MARKS,

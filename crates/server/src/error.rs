@@ -169,7 +169,7 @@ impl From<OpenError> for Error {
 }
 
 fn bucket_advice(error: &OpenError) -> &'static str {
-    // The errors of a folder are those of a path, and need no credentials.
+    // A folder needs no credentials. Its errors begin with its path.
     if is_outage(error) && !error.to_string().contains("bucket: /") { BUCKET_ADVICE } else { "" }
 }
 

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use super::run::Dice;
 
-/// What all brokers of a test have in common.
+/// The settings and the random choices that all brokers of a test share.
 pub struct Site<'a> {
     pub options: Options,
     pub setup: Setup<'a>,

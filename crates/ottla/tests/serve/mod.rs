@@ -8,8 +8,8 @@ pub(crate) mod data_of_445ca8d;
 mod health;
 mod hostile_groups;
 mod hostile_peers;
-#[cfg(target_os = "linux")]
 mod lost_disk;
+#[cfg(target_os = "linux")]
 mod memory_limits;
 mod mqtt;
 mod mqtt_devices;

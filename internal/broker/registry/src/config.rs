@@ -1,4 +1,4 @@
-//! The fields of a configuration, and the values that take effect. The registry stores all others too, because an import brings them.
+//! The fields of a configuration, and the values that take effect. The registry also stores other fields, because an import may contain them.
 
 use serde_json::{Map, Value};
 
@@ -45,7 +45,7 @@ fn check(name: &str, value: &Value) -> Option<Result<(), &'static str>> {
             ["", "STRICT", "LENIENT"].iter().any(|it| is_word(value, it)),
             "Ottla has only STRICT and LENIENT, and uses STRICT",
         ),
-        "validateFields" => (*value == false, "Ottla does not check reserved names of fields"),
+        "validateFields" => (*value == false, "Ottla does not check reserved field names"),
         "validateRules" => (*value == false, "Ottla does not check rules"),
         _ => return None,
     };

@@ -24,7 +24,7 @@ pub(crate) struct Submission {
     pub(crate) normalize: bool,
     /// Whether the comparison with earlier versions is left out.
     pub(crate) is_forced: bool,
-    /// Whether the client asks for a change of tags, which this registry lacks.
+    /// Whether the client asks to change tags, which this registry does not support.
     pub(crate) changes_tags: bool,
     pub(crate) version: Option<i32>,
     /// Only an import has these three.
@@ -256,7 +256,7 @@ impl Registry {
 }
 
 impl Candidate {
-    /// A flaw stops only a schema that no subject has yet, so that running producers go on.
+    /// A flaw stops only a schema that no subject has yet, so that running producers keep working.
     pub(crate) fn check_new(&self, index: &Index, subject: &str) -> Result<(), Error> {
         let Some(flaw) = &self.flaw else { return Ok(()) };
         if index.config(subject, VALIDATE_FIELD) == Some(&false.into()) || !self.ids(index).is_empty() {

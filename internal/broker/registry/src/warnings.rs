@@ -23,7 +23,7 @@ impl Registry {
         self.warnings(definition, place.map(|it| it.0), previous).await
     }
 
-    /// The schema follows `only` this version, or else the latest. The caller must hold [`changing`](Self::changing).
+    /// Compares with the version `only`, or else with the latest. The caller must hold [`changing`](Self::changing).
     pub(crate) async fn warnings_of_new(
         self: &Arc<Self>,
         subject: &str,

@@ -203,7 +203,7 @@ impl Definition {
         self.decode_as(payload, &ProtobufChoice::default(), bytes_max).map(|it| it.json)
     }
 
-    /// The same for a user, who must learn of an ambiguity and can resolve it.
+    /// The same, but it reports an ambiguous Protobuf record unless `choice` resolves it.
     ///
     /// # Errors
     /// The payload does not fit, or its JSON is too long.

@@ -39,7 +39,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the payload with the schema's id in front. The record must lose its [`Part::header`], which readers would prefer.
+    /// Returns the payload with the schema's id in front. The caller must remove the record's [`Part::header`], which readers would prefer.
     ///
     /// # Errors
     /// The JSON does not fit. The error names the field.

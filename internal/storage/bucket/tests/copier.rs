@@ -1,6 +1,6 @@
-//! When the copier cuts, what that costs, and how it passes outages and stops.
+//! When the copier cuts, what that costs, and how it handles outages and stops.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
 use ottla_records::{Offset, TimestampMs};
 use ottla_simulator::simulate;
@@ -11,7 +11,7 @@ use ottla_storage_bucket::{
 };
 use ottla_testing_internal::eventually;
 
-use crate::harness::{Machine, batch, pass_seconds};
+use crate::harness::{Machine, batch, change, pass_seconds};
 
 fn with_defaults(seed: u64) -> Machine {
     Machine { copy: CopyOptions::default(), ..Machine::new(seed) }
@@ -284,9 +284,7 @@ fn records_that_were_damaged_before_their_copy_raise_a_condition_until_they_go()
         pass_seconds(5);
         store.close();
         let segment = machine.path().join(format!("logs/{log}/{:020}.log", 0));
-        let mut bytes = fs::read(&segment).unwrap();
-        bytes[1000] ^= 1;
-        fs::write(&segment, bytes).unwrap();
+        change(&segment, |bytes| bytes[1000] ^= 1);
         let store = machine.open();
         assert!(eventually(|| store.cases("backup-lacks-records").len() == 1));
         store.delete_records(log, Offset(5));

@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    fs,
     hash::{BuildHasher, RandomState},
     path::Path,
     sync::Arc,
@@ -286,6 +287,12 @@ pub fn batch(timestamp: TimestampMs, key: Option<&str>, value: &str) -> Bytes {
     let (key, value) = (key.map(str::as_bytes), Some(value.as_bytes()));
     builder.push(&NewRecord { timestamp, key, value, headers: &[] }).unwrap();
     builder.build().unwrap()
+}
+
+pub fn change(path: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(path).unwrap();
+    edit(&mut bytes);
+    fs::write(path, bytes).unwrap();
 }
 
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {

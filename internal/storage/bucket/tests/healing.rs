@@ -1,10 +1,6 @@
 //! The broker replaces damaged local files from its bucket.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::PathBuf, time::Duration};
 
 use ottla_records::{LogId, Offset};
 use ottla_simulator::simulate;
@@ -12,7 +8,7 @@ use ottla_storage::{BucketCall, ReadError, Storage};
 use ottla_storage_local::Sorting;
 
 use crate::{
-    harness::{Machine, Store, pass_seconds},
+    harness::{Machine, Store, change, pass_seconds},
     remote::{EAGER, PACE, assert_no_conditions, fill, read, values},
 };
 
@@ -27,12 +23,6 @@ fn copied(machine: &Machine) -> (Store, LogId) {
 
 fn segment(machine: &Machine, log: LogId, base: i64) -> PathBuf {
     machine.path().join(format!("logs/{log}/{base:020}.log"))
-}
-
-fn change(path: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
-    let mut bytes = fs::read(path).unwrap();
-    edit(&mut bytes);
-    fs::write(path, bytes).unwrap();
 }
 
 fn assert_healed(machine: &Machine, store: &Store, log: LogId, end: i64) {

@@ -13,7 +13,7 @@ use ottla_storage_bucket::cuts::{self, Target};
 use ottla_storage_local::{STATE_FILE, Sorting};
 
 use crate::{
-    harness::{Machine, Store, batch, pass_seconds},
+    harness::{Machine, Store, batch, change, pass_seconds},
     remote::{assert_no_conditions, fill, read, values},
 };
 
@@ -55,12 +55,6 @@ fn find_in_wal(machine: &Machine, number: i64) -> (PathBuf, usize) {
         Some((path, at))
     };
     fs::read_dir(machine.path().join("wal")).unwrap().find_map(|it| find(it.unwrap().path())).unwrap()
-}
-
-fn change(path: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
-    let mut bytes = fs::read(path).unwrap();
-    edit(&mut bytes);
-    fs::write(path, bytes).unwrap();
 }
 
 fn assert_whole(machine: &Machine, store: &Store, end: i64) {

@@ -1,4 +1,4 @@
-//! The bucket as a trait, and the names of its objects.
+//! The names of a cluster's objects. The trait of the bucket comes from `ottla-storage`.
 
 use std::fmt;
 

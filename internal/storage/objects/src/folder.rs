@@ -116,7 +116,7 @@ struct Root(PathBuf);
 impl Root {
     fn path(&self, key: &str) -> io::Result<PathBuf> {
         if key.split('/').any(|name| name.is_empty() || name.starts_with('.')) {
-            return Err(io::Error::other(format!("{key:?} is no valid key")));
+            return Err(io::Error::other(format!("{key:?} is not a valid key")));
         }
         Ok(self.0.join(key))
     }

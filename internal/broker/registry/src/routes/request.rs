@@ -65,7 +65,7 @@ impl Request<'_> {
         self.parameter(name).eq_ignore_ascii_case("true")
     }
 
-    /// A warning for each parameter that the JSON of a schema does not follow.
+    /// A warning for each parameter that has no effect on a schema's JSON.
     pub(super) fn ignored_parameters(&self) -> Vec<String> {
         let is_among =
             |name, values: &[&str]| values.iter().any(|it| self.parameter(name).eq_ignore_ascii_case(it));
@@ -126,7 +126,7 @@ impl Request<'_> {
         Ok(Submission {
             normalize: self.flag("normalize")
                 || self.registry.index().config(&subject, "normalize") == Some(&true.into()),
-            // Whoever may set the level NONE gains nothing by this.
+            // This grants no new right, because such a caller could set the level NONE.
             is_forced: self.flag("force") && self.caller.may(Action::Configure, &subject),
             changes_tags: body.propagate_schema_tags == Some(true)
                 || [body.schema_tags_to_add, body.schema_tags_to_remove]

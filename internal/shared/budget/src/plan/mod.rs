@@ -25,7 +25,7 @@ pub const UNTAKEN_BYTES_PER_READER: usize = 2 * MIB;
 pub struct MemoryPlan {
     pub budget: usize,
 
-    // The shares, which add up to the budget.
+    // The shares, which add up to the budget plus `bucket_excess`.
     /// See [`MqttPlan`].
     pub mqtt: usize,
     /// See [`BucketPlan`]. The following shares divide the rest.

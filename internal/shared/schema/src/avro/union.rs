@@ -43,7 +43,7 @@ impl Attempt<'_> {
         self.rank == other.rank
             && match (own, rival) {
                 (Type::Record(..), Type::Record(names, _)) => {
-                    // A few keys rule out most records, and more would be work that nobody counts.
+                    // A few keys rule out most records, and this check does not count against the work limit.
                     other.value.members().iter().rev().take(4).all(|it| names.position(&it.0).is_some())
                 }
                 _ => own.kind() == rival.kind(),

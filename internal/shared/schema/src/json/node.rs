@@ -22,7 +22,7 @@ impl Node {
         Self::read(&mut text, 0)
     }
 
-    /// Also takes `NaN` and `Infinity` without quotes as numbers, because Python writes them so.
+    /// Also takes `NaN` and `Infinity` without quotes as numbers, because Python writes them that way.
     pub fn parse_record(mut text: &str) -> Result<Self, Invalid> {
         let check = |text: &str| serde_json::from_str::<IgnoredAny>(text);
         // The replacements keep the columns for the error.

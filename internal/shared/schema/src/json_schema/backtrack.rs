@@ -15,7 +15,7 @@ const INSTRUCTIONS_PER_STEP: u64 = 8;
 const UNSET: u32 = u32::MAX;
 
 pub(super) enum Group<'a> {
-    /// A group of the author, with its name if it has one.
+    /// A capture group in the original pattern, with its name if it has one.
     Capture(Option<&'a str>),
     Around {
         is_behind: bool,

@@ -69,7 +69,7 @@ struct Rewriter<'a> {
 struct Statement<'a> {
     first: &'a str,
     last: &'a str,
-    /// Whether a `=` has come. Braces after it belong to the value of an option.
+    /// Whether the statement has a `=` so far. Braces after it belong to the value of an option.
     has_value: bool,
     open_braces: usize,
 }
@@ -110,7 +110,7 @@ impl<'a> Rewriter<'a> {
         self.advance(word)
     }
 
-    /// Writes the label that proto2 needs, if the word begins a single field.
+    /// Writes the label that proto2 needs, if the word begins a singular field.
     fn label(&mut self, word: &str, rest: &str) -> Result<(), Invalid> {
         let Some(&(block @ ("message" | "extend" | "oneof"), _)) = self.blocks.last() else { return Ok(()) };
         match (word, next_words(rest)) {

@@ -23,7 +23,7 @@ const NAMES: [(&str, &[&str]); 6] = [
 #[derive(Clone, Copy, Default)]
 pub(super) struct Features {
     is_edition: bool,
-    /// A single field does not tell a missing value from the default.
+    /// A singular field does not tell a missing value from the default.
     pub is_implicit: bool,
     pub is_required: bool,
     /// An enum has no values but the declared ones.
@@ -78,7 +78,7 @@ impl Features {
         Ok(())
     }
 
-    /// The parser has put spaces between the tokens. Nested values are the features of single languages.
+    /// The parser has put spaces between the tokens. Nested values are language-specific features.
     fn read_text(&mut self, target: OptionTarget, text: &str) -> Result<(), Invalid> {
         let (mut depth, mut before, mut last) = (0, "", "");
         for word in text.split_whitespace() {

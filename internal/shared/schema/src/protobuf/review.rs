@@ -1,6 +1,6 @@
 //! Finds the parts of a checked file that clients cannot load, or that the broker does not enforce.
 //!
-//! A *flaw* refuses a new schema. It is no error of parsing, because stored schemas may have one.
+//! The registry refuses a new schema with a *flaw*. A flaw is not a parse error, because stored schemas may have one.
 //! A part that only `protoc` or only some clients refuse gets a warning.
 
 use std::{
@@ -30,7 +30,7 @@ const OPTION_NUMBER_MIN: i32 = 990;
 
 #[derive(Default)]
 pub(super) struct Review {
-    /// The first one.
+    /// The first flaw that was found.
     pub flaw: Option<String>,
     pub warnings: Vec<String>,
 }
@@ -222,7 +222,7 @@ impl<'a> Reviewer<'a> {
             }
             Some(Named::Enum(it)) if is_implicit && it.is_closed => {
                 self.found
-                    .warn(name, "protoc refuses a closed enum, as of proto2, in this field; use an open one");
+                    .warn(name, "protoc refuses a closed (proto2-style) enum in this field; use an open one");
             }
             Some(Named::Message(it)) if it.is_map_entry && !is_repeated => {
                 self.found.refuse(name, "only a map can use the entry type of a map");
@@ -251,7 +251,7 @@ impl<'a> Reviewer<'a> {
             self.found.refuse(name, &format!("another extension of {of} has the number {number}"));
         }
         if !is_option {
-            self.found.warn(name, "the broker neither checks nor shows extensions; use a field if it should");
+            self.found.warn(name, "the broker neither checks nor shows extensions; use a regular field");
         }
     }
 

@@ -176,7 +176,7 @@ impl Bucket {
         Ok(self.read_plain(key)?.is_some())
     }
 
-    /// Deletes objects. Missing ones are no error.
+    /// Deletes objects. A missing one is not an error.
     pub fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
         keys.chunks(DELETED_KEYS_MAX).map(<[String]>::to_vec).try_for_each(|keys| {
             self.start(|requests| async move {
@@ -228,7 +228,7 @@ impl Bucket {
         self.shared.requests.objects.renewal_failure()
     }
 
-    /// Tries to delete the objects of an abandoned upload, so that its repetitions do not fill the bucket. The history deletes the rest.
+    /// Tries to delete the objects of an abandoned upload, so that retries do not fill the bucket. The history deletes the rest.
     pub(crate) fn discard(&self, keys: &[String]) {
         let _ = self.with_time_limit(DISCARD_LIMIT).delete(keys);
     }

@@ -78,7 +78,7 @@ pub enum ClaimError {
 }
 
 impl ClaimError {
-    /// Whether the bucket has another owner or later data, so that the broker must stop. Other errors can pass.
+    /// Whether the bucket has another owner or later data, so that the broker must stop. Other errors may be temporary.
     pub fn is_fatal(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! The mistakes with the place of a bucket that is a folder.
+//! Checks the location of a bucket that is a folder.
 
 use std::{os::unix::fs::MetadataExt, path::Path};
 

@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// How often the thread looks whether eviction waits for a base.
+/// How often the thread checks whether eviction waits for a base.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a failure doubles from the first to the second.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));

@@ -212,7 +212,7 @@ impl Cutter<'_> {
         Ok(())
     }
 
-    /// Tells the outcome of a step to the operator, to the other thread, and to the requests up to this number.
+    /// Reports the outcome of a step to the operator, to the other thread, and to the requests up to this number.
     fn publish(&self, request: u64, error: Option<&CopyError>) {
         let is_reachable = matches!(error, None | Some(CopyError::Capture(_)));
         let failure = error.map(CopyError::to_string);

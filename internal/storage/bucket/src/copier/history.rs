@@ -85,7 +85,7 @@ impl<'a> History<'a> {
     fn count_expired(&self, history: Duration) -> Option<usize> {
         let time = &self.shared.time;
         let (now, wall, mut expired) = (time.monotonic(), time.wall(), None);
-        // The judge believes a downtime of a few days after an hour. If the clock is ahead instead, that would cost the whole history.
+        // After an hour, `TimeJudge` accepts a downtime of a few days. If the clock is ahead instead, that would cost the whole history.
         let trusted = time.now_for_age(history).0.min(wall.0 - self.shared.doubt_at_start);
         let old = trusted.saturating_sub(history.as_millis().try_into().unwrap_or(i64::MAX));
         for (earlier, (base, known_at)) in self.kept.iter().enumerate().skip(1) {

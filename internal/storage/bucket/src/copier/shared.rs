@@ -117,7 +117,7 @@ pub(super) struct ChainSize {
     pub(super) bytes: u64,
 }
 
-/// The way of a base to the cutter, and back.
+/// Passes a base to the cutter, and its outcome back.
 #[derive(Default)]
 pub(super) enum Handover {
     #[default]

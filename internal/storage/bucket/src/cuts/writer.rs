@@ -63,7 +63,7 @@ impl<'a> StreamWriter<'a> {
         (self.parts.next - self.parts.unfinished.start) * self.object_bytes as u64 + self.object.len() as u64
     }
 
-    /// Waits until the parts are stored. Returns their numbers, and the rest of the stream, which belongs into the head.
+    /// Waits until the parts are stored. Returns their numbers, and the rest of the stream, which belongs in the head.
     pub(crate) fn finish_with_head(mut self) -> Result<(Range<u64>, Bytes), BucketError> {
         self.extend(END)?;
         self.uploads.finish()?;

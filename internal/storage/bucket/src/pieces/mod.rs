@@ -171,7 +171,7 @@ impl Pieces {
         Ok(names.filter(is_needed).take(DAMAGED_FILES_MAX).collect())
     }
 
-    /// Lets [`prepare`](Self::prepare) fail as soon as it does not wait for the bucket.
+    /// Makes [`prepare`](Self::prepare) fail soon. This does not cancel its requests to the bucket.
     pub fn stop(&self) {
         self.files.stop();
     }

@@ -34,7 +34,7 @@ pub struct Checked {
 }
 
 /// Reads every object that a restore of any moment needs, and calls `report` for each problem. It keeps a temporary file in the existing
-/// directory `scratch`. An outage is an error, and no problem of the copy.
+/// directory `scratch`. An outage is an error, not a problem with the copy.
 pub fn check(
     bucket: &Bucket,
     scratch: &Path,

@@ -25,7 +25,7 @@ use crate::bucket::{BLOCK_BYTES, Bucket, BucketError, Pending};
 
 /// The most requests at a time. Only small pieces reach this number.
 const REQUESTS_MAX: usize = 16;
-/// A failed request ends a download that may have taken hours, so it is repeated this often.
+/// A failed request ends a download that may have taken hours, so it is retried this many times.
 const REPEATS: usize = 5;
 /// How many pieces are looked up at a time.
 const PAGE: usize = 256;

@@ -106,7 +106,7 @@ pub fn take_over(
     Ok(restored)
 }
 
-/// Restores into an empty or missing directory, which then has all files, and nothing to do with the bucket.
+/// Restores into an empty or missing directory, which then has all files and is independent of the bucket.
 pub fn copy_to(
     environment: &Environment,
     dir: &Path,

@@ -14,7 +14,7 @@ use super::{
     apart, copy, problems,
     scene::{PLAIN, fill, machine, seen},
 };
-use crate::harness::{Machine, Store, block_on, pass_seconds};
+use crate::harness::{Machine, Store, block_on, change, pass_seconds};
 
 #[test]
 fn with_any_object_missing_or_damaged_the_result_is_right_or_reported() {
@@ -152,9 +152,7 @@ fn a_hole_stays_damage_through_sorting_and_a_second_restore() {
             store.append(PLAIN, &value.repeat(900));
         }
         let path = original.path().join("logs/1/00000000000000000000.log");
-        let mut bytes = fs::read(&path).unwrap();
-        bytes[6000] ^= 1;
-        fs::write(path, bytes).unwrap();
+        change(&path, |bytes| bytes[6000] ^= 1);
         store.cut();
         drop(store);
         for _ in 0..2 {

@@ -17,7 +17,7 @@ use ottla_storage_tools::{
 use ottla_testing_internal::eventually;
 
 use super::{NOTHING_LOCAL, fill, local_start, machine, tiered};
-use crate::harness::{Machine, Store, block_on};
+use crate::harness::{Machine, Store, block_on, change};
 
 const PAUSED: Tiering = Tiering { is_paused: true, ..NOTHING_LOCAL };
 
@@ -37,10 +37,7 @@ fn file(machine: &Machine, log: LogId, base: i64, suffix: &str) -> PathBuf {
 }
 
 fn damage_first_batch(machine: &Machine, log: LogId, base: i64) {
-    let path = file(machine, log, base, "log");
-    let mut bytes = fs::read(&path).unwrap();
-    bytes[65] ^= 1;
-    fs::write(path, bytes).unwrap();
+    change(&file(machine, log, base, "log"), |bytes| bytes[65] ^= 1);
 }
 
 fn check(machine: &Machine) -> inspect::Summary {

@@ -222,6 +222,10 @@ impl Log for LocalLog {
         self.with(|view| view.size())
     }
 
+    fn local_size(&self) -> u64 {
+        self.with(|view| view.local_segment_bytes() + view.unflushed_bytes())
+    }
+
     fn tiers(&self) -> Option<Tiers> {
         let is_tiered = self.tiering().is_some();
         Some(self.with(|view| view.tiers(is_tiered)))

@@ -142,6 +142,11 @@ impl LogView {
         self.segments.iter().map(|segment| segment.len()).sum::<u64>() + self.unflushed_bytes()
     }
 
+    /// The length of the segments that are not remote.
+    pub(crate) fn local_segment_bytes(&self) -> u64 {
+        self.segments.iter().filter(|it| !it.is_remote()).map(|it| it.len()).sum()
+    }
+
     pub(crate) fn tiers(&self, is_tiered: bool) -> Tiers {
         let end_of_last = |matches: fn(&Segment) -> bool| {
             let last = self.segments.iter().rposition(|it| matches(it));

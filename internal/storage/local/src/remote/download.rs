@@ -40,7 +40,7 @@ pub(crate) struct Downloader {
     remote: Arc<RemoteFiles>,
     files: Arc<SegmentFiles>,
     logs: Logs,
-    /// `log.retention.disk.percent`, which downloads must not make delete any records.
+    /// `log.retention.disk.percent`. Downloads stay below it, so that they cause no deletions.
     disk_percent: Option<u8>,
     failures: HashMap<FileId, FileFailure>,
     progress_due: Duration,
@@ -118,7 +118,7 @@ impl Downloader {
         for folder in disk.folders() {
             let log = folder.and_then(|id| self.log(id));
             let (is_known, is_tiered) =
-                log.map_or((true, false), |log| (log.has_settings(), log.settings().tiering.is_some()));
+                log.map_or((true, false), |log| (log.has_settings(), log.tiering().is_some()));
             for file in disk
                 .files_in(folder)
                 .into_iter()
@@ -145,7 +145,7 @@ impl Downloader {
         };
         let class = match self.log(id)? {
             _ if !self.can_stay_remote(name) => 1,
-            log if !log.has_settings() || log.settings().tiering.is_some() => return None,
+            log if !log.has_settings() || log.tiering().is_some() => return None,
             log if log.is_compacted() => 3,
             _ => 4,
         };

@@ -3,7 +3,7 @@
 //! The catalog has the CRC of each piece, so only the pieces that differ are downloaded. They are written in place. That needs no
 //! space, works for the active segment too, and can be repeated after a crash. The broker rebuilds indexes instead.
 //!
-//! Compaction and repairs replace files under the same name. So each function first makes sure that the copy is one of this file.
+//! Compaction and repairs replace files under the same name. So each function first makes sure that the copy belongs to this file.
 
 use std::{
     io::{self, IoSlice},

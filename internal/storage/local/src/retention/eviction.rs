@@ -109,10 +109,10 @@ impl Retention {
 
     /// Closes an active segment that exceeds the local retention by itself.
     pub(super) fn close_for_local_retention(&mut self, log: &Arc<LocalLog>) {
-        let settings = log.settings();
-        if let Some(tiering) = settings.tiering.filter(|it| !it.is_paused && self.eviction.is_some())
+        if self.eviction.is_some()
+            && let Some(tiering) = log.tiering().filter(|it| !it.is_paused)
             && let Some(active) = log.with(|view| view.segments.last().cloned())
-            && active.len() >= CLOSED_BYTES_MIN.min(settings.segment_bytes.into())
+            && active.len() >= CLOSED_BYTES_MIN.min(log.settings().segment_bytes.into())
             && self.exceeds(tiering, active.len(), self.time_of(log, &active))
         {
             self.close(log, &active);

@@ -165,7 +165,7 @@ impl Scrubber {
     /// Verifies a segment, and brings its entries in the list of damage up to date.
     fn examine(&self, id: LogId, base: Offset, rate: f64) -> io::Result<()> {
         let Some(log) = self.logs.lock().get(&id).cloned() else { return Ok(()) };
-        let found = match segment_from(&log, base).filter(|segment| segment.base() == base) {
+        let found = match log.segment_at(base) {
             Some(segment) if segment.is_remote() => Vec::new(),
             Some(segment) => self.verify(&log, &segment, rate)?,
             None => Vec::from_iter(missing_start(&log)),
@@ -247,9 +247,7 @@ impl Rounds {
     fn scrub_records(&mut self, (first, offset): (LogId, Offset), interval: Duration) -> io::Result<()> {
         let logs = self.scrubber.sorted_logs();
         // The pauses take half of the interval. The rest is for the reads themselves, and for new records.
-        let in_segments = logs.iter().map(|log| {
-            log.with(|view| view.segments.iter().filter(|it| !it.is_remote()).map(|it| it.len()).sum::<u64>())
-        });
+        let in_segments = logs.iter().map(|log| log.with(|view| view.local_segment_bytes()));
         let bytes = in_segments.sum::<u64>() + self.scrubber.files.sealed.bytes();
         self.rate = RATE_MIN.max(2.0 * bytes as f64 / interval.as_secs_f64());
         // Sealed files come first, so that the round also meets the records that are sorted meanwhile.

@@ -198,7 +198,7 @@ impl Segment {
         !self.rebuilding.load(Ordering::Relaxed) && !self.rebuilding.swap(true, Ordering::AcqRel)
     }
 
-    /// Whether a rebuild of the indexes was requested, and may be done.
+    /// Whether a rebuild of the indexes was requested. It may not have finished yet.
     pub(crate) fn is_rebuilt(&self) -> bool {
         self.rebuilding.load(Ordering::Acquire)
     }

@@ -31,7 +31,7 @@ pub fn mount_id(path: &Path) -> Option<u64> {
     system().mount_id(path)
 }
 
-/// Lets the threads that producers wait for go before the calling one.
+/// Lowers the priority of the calling thread, so that it does not delay producers.
 pub fn lower_priority() {
     system().lower_priority();
 }

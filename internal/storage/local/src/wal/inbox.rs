@@ -60,7 +60,7 @@ pub(crate) struct WalInbox {
     /// How many batches end the WAL thread's pause. It is 0 outside a pause.
     awaited: AtomicUsize,
     pub(crate) doorbell: Arc<Doorbell>,
-    /// The batches that found the disk full, at an appender or in the WAL thread.
+    /// The batches that an appender or the WAL thread has refused, because the disk was full or the deadline had passed.
     pub(crate) refusals: Arc<Mutex<Refusals>>,
     pub(crate) deadline: WriteDeadline,
 }

@@ -21,10 +21,11 @@ use ottla_storage_local::{
 
 use super::error::{BackupError, failed};
 pub use super::transactions::fence_producers;
-use crate::inspect::{InspectError, data_dir};
+use crate::inspect::{
+    InspectError,
+    data_dir::{self, DIRS},
+};
 
-/// The subdirectories of a data directory.
-pub const DIRS: [&str; 3] = data_dir::DIRS;
 /// With more files, one sync of the whole file system is faster.
 const SINGLE_SYNCS_MAX: usize = 256;
 

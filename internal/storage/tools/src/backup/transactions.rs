@@ -31,7 +31,7 @@ impl Backup<'_> {
     }
 }
 
-/// Changes the state database of a copy. Its first start writes the markers.
+/// Changes the state database of a copy. The copy's first start writes the markers.
 pub fn fence_producers(
     state: &Path,
     open_transactions: &dyn Fn() -> Result<Vec<ProducerInstance>, BackupError>,

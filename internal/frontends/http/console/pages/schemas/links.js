@@ -35,7 +35,7 @@ export function usePartsWithSchema(topic) {
 }
 
 /**
- * Links to those subjects.
+ * Links to the subjects of a topic's keys and values.
  * @param {string} topic
  * @param {string[]} parts
  */

@@ -23,9 +23,9 @@ use crate::{
     request::parse_json,
 };
 
-/// The most schemas of a request. In a cluster, each takes a query.
+/// How many schemas a request may use. In a cluster, each takes a query.
 const SCHEMAS_MAX: usize = 256;
-/// The registry has no longer subject.
+/// The registry's limit for the name of a subject.
 const SUBJECT_BYTES_MAX: usize = 1000;
 /// How long the records of a request may take.
 const TIME_MAX: Duration = Duration::from_secs(30);

@@ -53,7 +53,7 @@ impl<'a> Unencoded<'a> {
             message: Option<String>,
         }
         // Serde would read the items of an array as the fields.
-        let data = Some(data.get()).filter(|it| it.starts_with('{')).ok_or("it is no object")?;
+        let data = Some(data.get()).filter(|it| it.starts_with('{')).ok_or("it is not an object")?;
         let Fields { json, json_text, subject, version, message } =
             serde_json::from_str(data).map_err(|it| it.to_string())?;
         let json = json.xor(json_text).ok_or("give either json or json_text")?;

@@ -111,7 +111,7 @@ impl Files {
         let readers = &self.store.readers;
         let FileName::Segment(log, base, part) = name else { return reader::open_sealed(readers, name).ok() };
         let log = self.store.logs.lock().get(&log)?.clone();
-        let segment = log.with(|view| view.segments.iter().rfind(|it| it.base() == base).cloned())?;
+        let segment = log.segment_at(base)?;
         reader::open_part(readers, &segment, part).ok()
     }
 

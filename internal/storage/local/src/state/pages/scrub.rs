@@ -19,8 +19,11 @@ use super::{
     seal::{PAGE, Seal},
 };
 use crate::{
-    arena::Piece, bad_blocks::read_around_bad_blocks, disk::RealDisk, state::beside, uncached_file::Pace,
-    uncached_file::UncachedFile,
+    arena::Piece,
+    bad_blocks::read_around_bad_blocks,
+    disk::RealDisk,
+    state::beside,
+    uncached_file::{Pace, UncachedFile},
 };
 
 /// How many pages are read at a time.
