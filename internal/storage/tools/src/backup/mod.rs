@@ -133,6 +133,7 @@ fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, B
         open_files: OpenFiles::within_limit(),
         cleaned: HashMap::new(),
         sealed: HashSet::new(),
+        has_missed_sealed: false,
         obstacles: HashMap::new(),
         is_in_use: matches!(data_dir::lock(data), Err(InspectError::InUse { .. })),
         is_restore,
@@ -161,6 +162,8 @@ struct Backup<'a> {
     cleaned: HashMap<LogId, HashMap<Offset, Version>>,
     /// The sequences of the sealed files in the copy.
     sealed: HashSet<u64>,
+    /// Whether the broker removed a sealed file before the last attempt had copied it.
+    has_missed_sealed: bool,
     /// How many attempts each obstacle has stopped, by its hash.
     obstacles: HashMap<u64, u32>,
     /// Whether a broker is running in the original.
@@ -207,6 +210,11 @@ impl Backup<'_> {
     /// parts do not fit together.
     fn copy_moment(&mut self) -> Result<Option<BackupSummary>, BackupError> {
         let Some(checkpoint) = self.copy_checkpoint()? else { return Ok(None) };
+        self.keep_only_sealed(&checkpoint.sealed)?;
+        // While the broker sorts, it removes the oldest sealed files sooner than it reuses the other files of the log.
+        if std::mem::take(&mut self.has_missed_sealed) {
+            self.copy_sealed(&checkpoint.sealed, URGENT_FILES)?;
+        }
         let mut pinned = self.pin_compacted(&checkpoint)?;
         let state = self.target.join(UNFINISHED_STATE);
         let db = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
