@@ -38,10 +38,9 @@ fn an_exactly_once_pipeline_outlives_two_disks() {
         assert!(eventually(|| fs::remove_dir_all(web.dir.path().join("ottla-data")).is_ok()));
         drop((web, source, pipeline));
         web = start(&["--restore"]);
-        assert!(eventually(|| {
-            let restored = committed(&web, "out");
-            copied.iter().all(|value| restored.contains(value))
-        }));
+        let restored = committed(&web, "out");
+        let missing = Vec::from_iter(copied.iter().filter(|value| !restored.contains(value)));
+        assert!(missing.is_empty(), "the {round} restore lacks {missing:?}, and has {restored:?}");
     }
     let _pipeline = Pipeline::start(web.broker.addresses[0]);
     // A repeated record would come before the last one of its partition.
@@ -99,8 +98,13 @@ fn shell(web: &Web) -> Shell {
     Shell::new(web.broker.addresses[0])
 }
 
-/// The sorted values of a topic.
+/// The sorted values of a topic, without the command's notes about open transactions.
 fn committed(web: &Web, topic: &str) -> Vec<String> {
-    let script = format!("ottla consume {topic} --from beginning --read-committed --until end | sort");
-    shell(web).run(&script).lines().map(str::to_owned).collect()
+    let arguments = ["consume", topic, "--from=beginning", "--read-committed", "--until=end"];
+    let output = shell(web).command("timeout").args(["60", "ottla"]).args(arguments).output().unwrap();
+    print!("{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{}", output.status);
+    let mut values = Vec::from_iter(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned));
+    values.sort();
+    values
 }
