@@ -4,6 +4,7 @@ use std::{
     fs,
     num::NonZeroUsize,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use ottla_records::{LogId, Offset, TimestampMs};
@@ -11,6 +12,7 @@ use ottla_simulator::simulate;
 use ottla_storage::Storage;
 use ottla_storage_bucket::cuts::{self, Target};
 use ottla_storage_local::{STATE_FILE, Sorting};
+use ottla_storage_tools::inspect;
 
 use crate::{
     harness::{Machine, Store, batch, change, pass_seconds},
@@ -288,6 +290,45 @@ fn a_damaged_page_of_the_database_raises_a_condition() {
             "{shown}"
         );
         assert!(machine.restore(Target::Newest).unwrap().values(LOG) == values(0..100));
+    });
+}
+
+#[test]
+fn a_database_that_cannot_be_uploaded_again_raises_a_condition_while_bases_go_on() {
+    simulate(1, |seed| {
+        let machine = Machine::new(seed);
+        start(&machine).close();
+        let store = machine.open();
+        let flip = || change(&machine.path().join(STATE_FILE), |bytes| bytes[10 * 4096 + 2000] ^= 1);
+        let failures_after = |minutes| {
+            machine.clock.shift.advance(Duration::from_mins(minutes));
+            store.base();
+            store.cases("backup-fails").concat()
+        };
+        flip();
+        for minutes in [25 * 60, 1, 20] {
+            let shown = failures_after(minutes);
+            assert!(shown.contains("page 11"), "{minutes}: {shown}");
+        }
+        assert!(machine.restore(Target::Newest).unwrap().values(LOG) == values(0..100));
+        flip();
+        assert_eq!(failures_after(20), "");
+    });
+}
+
+#[test]
+fn a_check_finds_damage_in_the_sealed_files_after_remote_ones() {
+    simulate(2, |seed| {
+        let first = machine(seed, Sorting::Never);
+        start(&first).close();
+        let machine = first.other();
+        drop(machine.try_open(Some(Target::Newest)).unwrap());
+        let summary = inspect::check(machine.path(), &mut |problem| panic!("{problem}")).unwrap();
+        assert!(summary.remote_files > 0 && (91..100).contains(&summary.unsorted), "{summary}");
+        let ((path, at), mut found) = (find_in_wal(&machine, 70), Vec::new());
+        change(&path, |bytes| bytes[at] ^= 1);
+        inspect::check(machine.path(), &mut |problem| found.push(problem.what.clone())).unwrap();
+        assert!(matches!(&found[..], [what] if what.starts_with("offsets 70 to 70 ")), "{found:?}");
     });
 }
 

@@ -1,4 +1,4 @@
-//! The lock that keeps a second broker or tool out of a data directory.
+//! The lock that keeps a second broker or tool out of a data directory, and the lock of a backup on `wal/`.
 
 use std::fs::{File, TryLockError};
 
@@ -10,6 +10,11 @@ impl DirLock {
     /// Locks the open lock file of a directory, without waiting.
     pub fn take(file: File) -> Result<Self, TryLockError> {
         file.try_lock().map(|()| Self(file))
+    }
+
+    /// Like [`take`](Self::take), but several holders can share this lock.
+    pub fn share(file: File) -> Result<Self, TryLockError> {
+        file.try_lock_shared().map(|()| Self(file))
     }
 }
 

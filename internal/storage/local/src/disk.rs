@@ -337,6 +337,14 @@ pub(crate) fn write_zeros(file: &dyn DiskFile, mut at: u64, len: u64) -> io::Res
     Ok(())
 }
 
+/// Turns the error for a missing file into `None`.
+pub(crate) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Durably replaces a file in one step, through `NAME.new`.
 pub(crate) fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let new = dir.join(name).with_added_extension("new");

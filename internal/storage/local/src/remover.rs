@@ -60,6 +60,7 @@ struct RemovalsState {
     sealed: VecDeque<(FileName, u64)>,
     /// Whether they wait for a [`SealedPin`].
     is_sealed_pinned: bool,
+    sealed_pins: usize,
     /// Files that have lost their names, with their lengths.
     files: Vec<(Arc<dyn DiskFile>, u64)>,
     /// For each log, the length of the segment that a cleaner is writing. It will replace at least as many bytes, or be discarded.
@@ -79,7 +80,9 @@ pub(crate) struct SealedPin(Arc<Removals>);
 
 impl Drop for SealedPin {
     fn drop(&mut self) {
-        self.0.state.lock().is_sealed_pinned = false;
+        let mut state = self.0.state.lock();
+        state.sealed_pins -= 1;
+        state.is_sealed_pinned &= state.sealed_pins > 0;
         self.0.wake.notify_one();
     }
 }
@@ -87,6 +90,7 @@ impl Drop for SealedPin {
 impl Removals {
     pub(crate) fn pin_sealed(self: &Arc<Self>) -> SealedPin {
         let mut state = self.state.lock();
+        state.sealed_pins += 1;
         state.is_sealed_pinned = !state.hurry;
         SealedPin(self.clone())
     }

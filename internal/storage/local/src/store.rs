@@ -41,8 +41,8 @@ use crate::{
         writer::SegmentWriter,
     },
     keeper::{
-        CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper, SegmentSync,
-        WAL_SYNC_INTERVAL,
+        BackupHold, CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper,
+        SegmentSync, WAL_SYNC_INTERVAL,
     },
     log::{LocalLog, Readers, view::LogView},
     options::Options,
@@ -262,7 +262,7 @@ impl LogStore {
         let ring = Arc::new(
             Ring::new(
                 disk.clone(),
-                wal_dir,
+                wal_dir.clone(),
                 random.clone(),
                 RingLengths { file_len: options.wal_file_bytes, max_bytes: ring_bytes },
                 inbox.doorbell.clone(),
@@ -413,6 +413,7 @@ impl LogStore {
         }
         .resume();
         let keeper = Keeper {
+            backup_hold: BackupHold::new(disk.clone(), wal_dir),
             seals_all: options.sorting.seals_all(),
             clock_file,
             conditions: conditions.clone(),

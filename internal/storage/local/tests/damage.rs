@@ -186,23 +186,34 @@ async fn a_search_by_time_does_not_skip_a_batch_with_a_damaged_timestamp() {
 /// Retention judges a segment by the same timestamp.
 #[tokio::test]
 async fn a_cut_time_index_does_not_hide_the_greatest_timestamp() {
+    assert_times_with_cut_index(1, 12).await;
+}
+
+/// A restore leaves such an index. No batch has an entry in the offset index here.
+#[tokio::test]
+async fn a_time_index_without_its_closing_entry_does_not_hide_the_greatest_timestamp() {
+    assert_times_with_cut_index(1 << 20, 0).await;
+}
+
+async fn assert_times_with_cut_index(index_interval_bytes: u32, len: usize) {
     let dir = tempfile::tempdir().unwrap();
     let known = KnownLogs { live: [FIRST].into(), ..KnownLogs::default() };
     let options = Options { run_bytes: 1, ..fixture::options() };
     let open = || Store::on(Arc::new(RealDisk::new(false)), dir.path(), &known, &options).unwrap();
     let mut store = open();
-    let log = store
-        .store
-        .open_log(FIRST, LogSettings { segment_bytes: 8000, index_interval_bytes: 1, ..settings() });
+    let log =
+        store.store.open_log(FIRST, LogSettings { segment_bytes: 8000, index_interval_bytes, ..settings() });
     for time in [1, 5, 900, 2, 2, 2, 2, 2, 2] {
         store.append(&log, fixture::plain(time)).await.unwrap();
     }
     assert!(within(PATIENCE, async || log.memory().records == 0).await);
     store.close();
-    change(&files_of(dir.path(), FIRST, "timeindex")[0], |bytes| bytes.truncate(12));
+    change(&files_of(dir.path(), FIRST, "timeindex")[0], |bytes| bytes.truncate(len));
     let store = open();
     assert_eq!(store.log(1).segments().await.unwrap()[0], (Offset(0), TimestampMs(1_700_000_000_900)));
-    assert_eq!(store.log(1).find_by_time(TimeQuery::Greatest).await.unwrap().unwrap().offset, Offset(2));
+    for query in [TimeQuery::Greatest, TimeQuery::AtOrAfter(TimestampMs(1_700_000_000_006))] {
+        assert_eq!(store.log(1).find_by_time(query).await.unwrap().unwrap().offset, Offset(2));
+    }
     store.close();
 }
 

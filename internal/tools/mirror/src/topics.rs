@@ -82,7 +82,8 @@ async fn select(mirror: &Mirror) -> Result<SortedMap<String, String>> {
                 "source and target are one cluster, so the mirror would copy its own topic {target}"
             ))
             .hint(
-                "Check --from and --to. Within a cluster, use --rename, and do not select the new names.",
+                "Check --from and --to. Within a cluster, use --rename, and do not select the new names. \
+                 A restored copy needs another path for its data directory than the original.",
             ));
         }
         if let Some(other) = names.insert(target.clone(), topic.name.clone()) {

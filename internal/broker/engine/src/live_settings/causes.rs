@@ -17,7 +17,8 @@ pub(super) static RETENTION_PAUSED: Cause = Cause {
     severity: Severity::Warning,
     what: "Retention is paused.",
     why: "No record expires, so the data keeps growing. A restore with --at pauses retention.",
-    fix: "Raise the retention of the topics whose old records you need. Then resume it:",
+    fix: "Raise the retention of the topics whose old records you need. If --set or the configuration has \
+          log.retention.paused, remove it there and restart. Otherwise run:",
     command: Command::client("ottla config unset --all-brokers log.retention.paused"),
     ends_after: None,
 };

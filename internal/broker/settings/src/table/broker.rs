@@ -548,7 +548,8 @@ pub static BROKER: &[Setting] = &[
     broker("bucket.instance.role", Kind::Boolean, "false")
         .doc("Whether the broker gets its credentials for `bucket.url` from the metadata service of its machine in AWS, Google Cloud or Azure."),
     broker("bucket.interval.ms", Kind::Int, "5000").valid(Valid::AtLeast(100))
-        .doc("How often the broker copies its changes to the bucket. A lost disk loses the changes of this time, and of one upload."),
+        .doc("How often the broker copies its changes to the bucket. A lost disk usually loses the changes of this time, and of one upload. \
+              It loses more just after a start, under heavy load, or while the copy fails."),
     Setting::new("bucket.max.lag.ms", Kind::Int, None).valid(Valid::AtLeast(1000)).doc(
         "The broker refuses records while the copy in the bucket is further behind than this. It must be at least twice \
          `bucket.interval.ms`. Without it, producers never depend on the bucket.",

@@ -31,6 +31,9 @@ const HEALING_PAUSE: Duration = Duration::from_secs(30);
 const CHAIN_CUTS_MAX: u64 = 256;
 /// A whole database keeps rows that were deleted later. So an outdated one is replaced at this age.
 const STATE_AGE_MAX: Duration = Duration::from_hours(24);
+/// The pause after a failed replacement, which may have uploaded most of the database.
+const STATE_RETRY_PAUSE: Duration = Duration::from_mins(15);
+const STATE_WORK: &str = "replacing the copy of state.db";
 
 struct BaseMaker<'a> {
     shared: &'a Shared,
@@ -51,6 +54,8 @@ struct UploadedState {
     at: Duration,
     /// The length of the changed pages in all later bases. `None` until there is such a base.
     repeated_bytes: Option<u64>,
+    /// Set after a replacement has failed.
+    retry_at: Option<Duration>,
 }
 
 pub(super) fn run(shared: &Shared, (environment, dir): &(Environment, PathBuf)) {
@@ -124,8 +129,10 @@ impl BaseMaker<'_> {
             return false;
         }
         self.checked_at = now;
-        let is_state_outdated =
-            self.state.as_ref().is_some_and(|it| it.repeated_bytes.is_some() && it.is_old(now));
+        let is_state_outdated = self
+            .state
+            .as_ref()
+            .is_some_and(|it| it.retry_at.is_some() || (it.repeated_bytes.is_some() && it.is_old(now)));
         // If cuts cannot read a batch, a base may get past it.
         chain.cuts > 0 || do_cuts_fail || is_state_outdated || pieces.is_base_due()
     }
@@ -146,19 +153,23 @@ impl BaseMaker<'_> {
         if let Some(state) = &mut self.state {
             let repeated = state.repeated_bytes.get_or_insert_default();
             *repeated += capture.state_bytes(Some(state.whole.version));
-            if *repeated < capture.state_bytes(None) && !state.is_old(now) {
+            let is_recent = *repeated < capture.state_bytes(None) && !state.is_old(now);
+            if state.retry_at.map_or(is_recent, |at| now < at) {
                 return Ok(state.whole.clone());
             }
         }
         let mut stream = StreamWriter::new(&self.shared.bucket, STATE, self.claim, &mut self.state_parts);
         let version = capture.whole_state(&mut |pages| Ok(stream.write(&pages.into())?));
-        if let (Err(CopyError::Capture(_)), Some(state)) = (&version, &mut self.state) {
+        if let (Err(CopyError::Capture(error)), Some(state)) = (&version, &mut self.state) {
             // A page may be damaged on the disk, and the earlier upload has it intact.
-            (state.at, state.repeated_bytes) = (now, Some(0));
+            self.shared.report(STATE_WORK, Some(error));
+            state.retry_at = Some(now + STATE_RETRY_PAUSE);
             return Ok(state.whole.clone());
         }
         let whole = WholeState { version: version?, parts: stream.finish()? };
-        self.state = Some(UploadedState { whole: whole.clone(), at: now, repeated_bytes: None });
+        self.state =
+            Some(UploadedState { whole: whole.clone(), at: now, repeated_bytes: None, retry_at: None });
+        self.shared.report(STATE_WORK, None::<&String>);
         Ok(whole)
     }
 

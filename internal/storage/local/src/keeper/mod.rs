@@ -2,6 +2,7 @@
 //! other threads when they have work: retention, which deletes old records, and the WAL thread, which expires
 //! producers.
 
+mod backup_hold;
 mod checkpoint_schedule;
 mod checkpoint_writer;
 mod deleted_logs;
@@ -27,8 +28,8 @@ use ottla_storage::{
 
 pub use self::deleted_logs::GoneHandler;
 pub(crate) use self::{
-    checkpoint_schedule::CheckpointSchedule, checkpoint_writer::CheckpointWriter, deleted_logs::DeletedLogs,
-    memory::MemoryKeeper, segment_sync::SegmentSync,
+    backup_hold::BackupHold, checkpoint_schedule::CheckpointSchedule, checkpoint_writer::CheckpointWriter,
+    deleted_logs::DeletedLogs, memory::MemoryKeeper, segment_sync::SegmentSync,
 };
 use crate::{
     causes::DISK_UNRELIABLE,
@@ -70,6 +71,7 @@ pub(crate) struct Keeper {
     pub(crate) checkpoint_writer: CheckpointWriter,
     pub(crate) retention: RetentionSchedule,
     pub(crate) deleted_logs: DeletedLogs,
+    pub(crate) backup_hold: BackupHold,
     pub(crate) memory: MemoryKeeper,
     pub(crate) durable_end: Arc<DurableEnd>,
     /// When the WAL thread must next sync a buffered file.
@@ -117,6 +119,7 @@ impl Keeper {
 
     fn tick(&mut self) -> io::Result<()> {
         let now = self.clock.monotonic();
+        self.backup_hold.release_if_due(&self.ring);
         self.durable_end.save(now, false)?;
         self.clock_file.as_mut().map_or(Ok(()), ClockFile::keep)?;
         if now >= self.wal_sync_due {
@@ -281,6 +284,7 @@ impl Keeper {
         }
         written?;
         self.ring.remove_sealed(|sequence| self.sealed().get(sequence).is_some());
+        self.backup_hold.extend(&self.ring, &self.removals, sequence);
         self.ring.free_before(sequence);
         self.remove_released_files();
         self.deleted_logs.release(sequence);
@@ -334,6 +338,7 @@ mod tests {
         );
         Keeper {
             durable_end: Arc::new(DurableEnd::open(disk.clone(), root, 0).unwrap()),
+            backup_hold: BackupHold::new(disk.clone(), root.join("wal")),
             wal_sync_due: Duration::MAX,
             clock_file: None,
             scrub: Arc::default(),

@@ -18,6 +18,7 @@ use ottla_storage::{
 use tokio::sync::oneshot;
 
 use crate::{
+    disk::unless_missing,
     faults::Faults,
     log::{
         LocalLog, LogFile,
@@ -417,13 +418,6 @@ enum Waiting {
 impl Waiting {
     fn allow(self) -> Result<(), SegmentError> {
         if self == Self::Allowed { Ok(()) } else { Err(SegmentError::WouldWait) }
-    }
-}
-
-pub(super) fn unless_missing(file: io::Result<Arc<dyn DiskFile>>) -> io::Result<Option<Arc<dyn DiskFile>>> {
-    match file {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        file => file.map(Some),
     }
 }
 

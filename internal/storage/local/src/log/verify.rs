@@ -8,15 +8,17 @@ use ottla_storage::DiskFile;
 use super::{
     LocalLog, Readers,
     content::{SegmentError, WRONG_CRC},
-    read::unless_missing,
     seek::Seek,
     transactions::{damage_of, trust_until},
 };
-use crate::segment::{
-    Segment,
-    cleaned::Cleaned,
-    files::Part,
-    verify::{LOST_CLEANED, SegmentToVerify},
+use crate::{
+    disk::unless_missing,
+    segment::{
+        Segment,
+        cleaned::Cleaned,
+        files::Part,
+        verify::{LOST_CLEANED, SegmentToVerify},
+    },
 };
 
 /// The most ranges of one file. The last one then grows to cover further damage.

@@ -2,8 +2,7 @@
 
 use std::{
     collections::HashMap,
-    fmt,
-    io::{self, ErrorKind},
+    fmt, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -15,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::file::RemoteFile;
 use crate::{
+    disk::unless_missing,
     segment::files::parse_dir_name,
     state::catalog::{CatalogFile, FileId, FileName},
 };
@@ -202,12 +202,5 @@ impl Disk for RemoteDisk {
 impl fmt::Debug for RemoteDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.local.fmt(f)
-    }
-}
-
-pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }

@@ -15,9 +15,10 @@ use ottla_lean::LeanSort;
 use ottla_records::LogId;
 use ottla_storage::{Access, DiskFile, FileKind, Log, conditions::Case};
 
-use super::{RemoteError, RemoteFiles, disk::unless_missing, file::RemoteFile, set_modified};
+use super::{RemoteError, RemoteFiles, file::RemoteFile, set_modified};
 use crate::{
     causes::DOWNLOAD_FAILS,
+    disk::unless_missing,
     full_disk::is_full,
     gate::Backlog,
     log::{LocalLog, Logs},

@@ -6,8 +6,9 @@ use std::{io, sync::Arc};
 
 use ottla_storage::Log;
 
-use super::{RemoteFiles, disk::unless_missing, file::RemoteFile};
+use super::{RemoteFiles, file::RemoteFile};
 use crate::{
+    disk::unless_missing,
     log::LocalLog,
     remover::Removals,
     segment::{

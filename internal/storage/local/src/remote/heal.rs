@@ -16,10 +16,11 @@ use ottla_lean::SortedSet;
 use ottla_records::{BatchHeader, LogId, Offset, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{Access, BLOCK, DiskFile, FileKind, conditions::Case};
 
-use super::{RemoteError, RemoteFiles, disk::unless_missing, file::RemoteFile, set_modified};
+use super::{RemoteError, RemoteFiles, file::RemoteFile, set_modified};
 use crate::{
     bad_blocks::read_around_bad_blocks,
     causes::DISK_UNRELIABLE,
+    disk::unless_missing,
     gate::{Backlog, PIECE},
     log::{LocalLog, view::LogView},
     repair_swap::Failure,

@@ -22,6 +22,7 @@ use super::{
     files::{Part, SegmentFiles, committed_base, file_name, is_temporary, parse_name},
     walk::{Found, Walk},
 };
+use crate::disk::unless_missing;
 
 /// The files of a log's segments, by base offset.
 pub type SegmentPaths = SortedMap<Offset, HashMap<Part, PathBuf>>;
@@ -60,9 +61,9 @@ pub(crate) fn finish(
 
 /// Removes new files that were not committed.
 pub(crate) fn discard(files: &SegmentFiles, log: LogId, base: Offset) -> io::Result<()> {
-    Part::ALL
-        .into_iter()
-        .try_for_each(|part| unless_missing(files.disk().remove_file(&new_path(files, log, base, part))))
+    Part::ALL.into_iter().try_for_each(|part| {
+        unless_missing(files.disk().remove_file(&new_path(files, log, base, part))).map(drop)
+    })
 }
 
 /// Finishes or discards an interrupted swap. `names` are the files of the log.
@@ -81,7 +82,7 @@ pub fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io::Resul
     names
         .iter()
         .filter(|name| is_temporary(name))
-        .try_for_each(|name| unless_missing(files.disk().remove_file(&files.dir(log).join(name))))
+        .try_for_each(|name| unless_missing(files.disk().remove_file(&files.dir(log).join(name))).map(drop))
 }
 
 /// The names in a log's directory; none if it is missing.
@@ -148,8 +149,4 @@ fn rename_between_syncs(files: &SegmentFiles, log: LogId, from: &Path, to: &Path
     files.disk().sync_dir(&files.dir(log))?;
     files.disk().rename(from, to)?;
     Ok(files.disk().sync_dir(&files.dir(log))?)
-}
-
-fn unless_missing(done: io::Result<()>) -> io::Result<()> {
-    done.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

@@ -435,6 +435,11 @@ impl Ring {
         state.bytes -= sealed.iter().map(|file| file.header.file_len).sum::<u64>();
     }
 
+    /// The files in use before the one with this sequence.
+    pub(crate) fn files_before(&self, sequence: u64) -> Vec<Arc<WalFile>> {
+        self.state.lock().live.iter().take_while(|file| file.header.sequence < sequence).cloned().collect()
+    }
+
     /// Frees the files before `sequence`, which the checkpoint no longer needs.
     pub(crate) fn free_before(&self, sequence: u64) {
         let mut state = self.state.lock();

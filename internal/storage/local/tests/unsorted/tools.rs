@@ -16,6 +16,7 @@ use ottla_storage_local::{
     LocalStorage, Options, RealDisk, Sorting,
     formats::{
         checkpoint::{Checkpoint, Checkpoints},
+        directory::DirLock,
         sealed::{SealedBatch, SealedFiles, directory_path},
         wal,
     },
@@ -279,6 +280,49 @@ async fn a_backup_is_whole_while_the_broker_seals_and_sorts() {
         }
         store.close().await.unwrap();
     }
+}
+
+fn lock_as_backup(dir: &Path) -> DirLock {
+    DirLock::share(fs::File::open(dir.join("wal")).unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn the_files_of_the_log_stay_until_a_slow_backup_ends() {
+    let trial = Trial::new();
+    let (dir, lock) = (trial.dir.path(), lock_as_backup(trial.dir.path()));
+    let sealed = Vec::from_iter(trial.batches().into_iter().flat_map(|it| [it.1, it.2]));
+    let (store, [log, ..]) = open(dir, Sorting::ByLoad);
+    let mut writer = Writer::new(&store);
+    let text = "the first record during the backup";
+    writer.write(&log, crate::harness::batch(text, 1)).await;
+    for _ in 0..8 {
+        let before = checkpoint(dir).map_or(0, |it| it.replay_from);
+        for time in 0..20 {
+            writer.write(&log, plain(time)).await;
+        }
+        assert!(eventually(
+            || checkpoint(dir).is_some_and(|it| it.replay_from > before && it.sealed.is_empty())
+        ));
+    }
+    assert!(sealed.iter().all(|path| path.exists()));
+    let files = fixture::contents(&dir.join("wal"));
+    assert!(files.into_iter().any(|(_, bytes)| bytes.windows(text.len()).any(|it| it == text.as_bytes())));
+    drop(lock);
+    assert!(eventually(|| !sealed.iter().any(|path| path.exists())));
+    store.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_frozen_backup_stops_no_producer() {
+    let trial = Trial::new();
+    let _lock = lock_as_backup(trial.dir.path());
+    let options = Options { wal_max: Some(512 << 10), ..super::options(Sorting::ByLoad) };
+    let store = fixture::try_open_with(trial.dir.path(), &options).unwrap();
+    let (log, mut writer) = (store.open_log(LOGS[0], LogSettings::default()), Writer::new(&store));
+    for offset in 100..500 {
+        assert_eq!(writer.write(&log, plain(offset)).await, Offset(offset));
+    }
+    store.close().await.unwrap();
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! Copies a data directory while a broker uses it. A broker can start from the copy, which has the state of one
 //! moment.
 //!
-//! The broker does not take part: it only ever adds to files, or reuses, replaces and removes them in known ways.
+//! The broker only ever adds to files, or reuses, replaces and removes them in known ways. If it is too fast for the first attempt,
+//! a lock on `wal/` asks it to keep the files there.
 //!
 //! 1. The segments are copied first, which may take long.
 //! 2. Then the checkpoint is copied, and the write-ahead log up to an end that fits a snapshot of the state database
@@ -46,6 +47,7 @@ use ottla_storage_local::{
         backup_marks::{UNFINISHED_STATE, cut_file},
         checkpoint::{self, Checkpoint, Checkpoints},
         clock::CLOCK_FILE,
+        directory::DirLock,
         recovery::known_logs,
         state::{AdoptingDb, ReadOnlyStateDb},
         topic_list::{check_database, write_topic_list},
@@ -133,7 +135,6 @@ fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, B
         open_files: OpenFiles::within_limit(),
         cleaned: HashMap::new(),
         sealed: HashSet::new(),
-        has_missed_sealed: false,
         obstacles: HashMap::new(),
         is_in_use: matches!(data_dir::lock(data), Err(InspectError::InUse { .. })),
         is_restore,
@@ -162,8 +163,6 @@ struct Backup<'a> {
     cleaned: HashMap<LogId, HashMap<Offset, Version>>,
     /// The sequences of the sealed files in the copy.
     sealed: HashSet<u64>,
-    /// Whether the broker removed a sealed file before the last attempt had copied it.
-    has_missed_sealed: bool,
     /// How many attempts each obstacle has stopped, by its hash.
     obstacles: HashMap<u64, u32>,
     /// Whether a broker is running in the original.
@@ -179,10 +178,13 @@ impl Backup<'_> {
             self.copy_ahead(&checkpoint, &known)?;
         }
         for attempt in 0..ATTEMPTS {
+            let mut hold = None;
             if attempt > 0 {
                 pause();
+                // This costs the broker space, so the first attempt does without it. The copy is correct either way.
+                hold = File::open(self.data.join("wal")).ok().and_then(|dir| DirLock::share(dir).ok());
             }
-            if let Some(summary) = self.copy_moment()? {
+            if let Some(summary) = self.copy_moment(hold)? {
                 return Ok(summary);
             }
         }
@@ -208,13 +210,8 @@ impl Backup<'_> {
 
     /// Copies the state of the present moment. `None` if the broker changed something meanwhile, so that the
     /// parts do not fit together.
-    fn copy_moment(&mut self) -> Result<Option<BackupSummary>, BackupError> {
+    fn copy_moment(&mut self, hold: Option<DirLock>) -> Result<Option<BackupSummary>, BackupError> {
         let Some(checkpoint) = self.copy_checkpoint()? else { return Ok(None) };
-        self.keep_only_sealed(&checkpoint.sealed)?;
-        // While the broker sorts, it removes the oldest sealed files sooner than it reuses the other files of the log.
-        if std::mem::take(&mut self.has_missed_sealed) {
-            self.copy_sealed(&checkpoint.sealed, URGENT_FILES)?;
-        }
         let mut pinned = self.pin_compacted(&checkpoint)?;
         let state = self.target.join(UNFINISHED_STATE);
         let db = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
@@ -239,6 +236,7 @@ impl Backup<'_> {
         self.copy_sealed(&wal.checkpoint.sealed, URGENT_FILES)?;
         let has_segments = self.copy_segments(&wal.checkpoint, &known, pinned)?;
         self.copy_sealed(&wal.checkpoint.sealed, usize::MAX)?;
+        drop(hold);
         let is_whole = self.has_sealed(&wal.checkpoint.sealed)? && has_segments;
         RemoteList::read(&ReadOnlyStateDb::open(&state)?, self.target)?.require_none()?;
         require_local(self.data)?;

@@ -55,7 +55,6 @@ impl Backup<'_> {
         let Some(file) = files.iter().rfind(|file| !self.sealed.contains(&file.sequence)) else {
             return Ok(true);
         };
-        self.has_missed_sealed = true;
         let path = path(&self.data.join("wal"), file.number);
         self.suspect::<()>(Finding::new(&path, None, "it is missing, and held unsorted records"), 0)?;
         Ok(false)

@@ -52,6 +52,7 @@ impl Backup<'_> {
         checkpoint: Checkpoint,
         mut snapshot: impl FnMut() -> Result<(), BackupError>,
     ) -> Result<Option<CopiedWal>, BackupError> {
+        self.keep_only_sealed(&checkpoint.sealed)?;
         let mark = self.read_mark(WAL_MARK)?;
         let (replay_from, has_crashed) = (checkpoint.replay_from, !checkpoint.clean && !self.is_in_use);
         let mut files = LiveFiles::new([self.data, self.target].map(|root| root.join("wal")), &checkpoint);

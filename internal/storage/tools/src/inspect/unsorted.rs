@@ -3,6 +3,7 @@
 //! Damage elsewhere in a sealed file does no harm. The files are read in their order, because the batches of one log lie far apart.
 
 use std::{
+    collections::HashSet,
     io::{self, ErrorKind},
     ops::Range,
     path::Path,
@@ -26,7 +27,7 @@ use super::{
 /// The entries of this many files are in memory at a time.
 const FILES_AT_ONCE: usize = 8;
 
-/// Checks the unsorted records of these logs, and returns the number of their batches.
+/// Checks the unsorted records of these logs, and returns the number of their batches on this disk.
 pub(super) fn check(
     files: &SegmentFiles,
     remote: &RemoteList,
@@ -37,46 +38,59 @@ pub(super) fn check(
     let dir = &files.root().with_file_name("wal");
     let unseen =
         views.map(|(id, view)| (*id, view.flushed_end.max(view.log_start)..view.tail_start())).collect();
-    let (mut check, mut count) = (UnsortedCheck { files, dir, name, report, unseen }, 0);
+    let (mut check, mut count) =
+        (UnsortedCheck { files, remote, dir, name, report, unseen, may_skip: HashSet::new() }, 0);
     for group in files.sealed.list().chunk_by(|one, next| one.directory == next.directory) {
         let path = directory_path(dir, group[0].directory);
-        // Without the offsets of these files, those of the later ones would seem to follow a gap.
-        if remote.contains(&path) || group.iter().any(|file| remote.contains(&wal::path(dir, file.number))) {
-            return Ok(count);
-        }
-        let directory = check.open(&path, group[0].directory).map_err(unreadable(&path))?;
+        let Some(directory) = check.open(&path, group).map_err(unreadable(&path))? else {
+            check.may_skip.extend(check.unseen.keys().copied());
+            continue;
+        };
         for some in group.chunks(FILES_AT_ONCE) {
             let batches = check.needed_batches(directory.clone(), some).map_err(unreadable(&path))?;
-            some.iter().try_for_each(|file| check.file(file, &batches))?;
-            count += batches.len() as u64;
+            for file in some {
+                if !check.is_remote(file) {
+                    count += check.file(file, &batches)?;
+                }
+            }
         }
     }
-    for (log, offsets) in check.unseen.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
-        report(unlisted(dir, &name(log), offsets));
+    for (log, offsets) in check.unseen {
+        if !offsets.is_empty() && !check.may_skip.contains(&log) {
+            (check.report)(unlisted(dir, &name(log), offsets));
+        }
     }
     Ok(count)
 }
 
 struct UnsortedCheck<'a> {
     files: &'a SegmentFiles,
+    remote: &'a RemoteList,
     dir: &'a Path,
     name: &'a dyn Fn(LogId) -> String,
     report: &'a mut dyn FnMut(Problem),
     /// The offsets of each log that later files must hold.
     unseen: SortedMap<LogId, Range<Offset>>,
+    /// The logs whose next offsets may lie in remote files without a local directory.
+    may_skip: HashSet<LogId>,
 }
 
 impl UnsortedCheck<'_> {
-    /// Opens a directory, or rebuilds it in memory.
-    fn open(&mut self, path: &Path, number: u64) -> io::Result<Directory> {
-        let sealed = &self.files.sealed;
-        match sealed.directory(number).and_then(|it| it.clone().verify().map(|()| it)) {
-            Ok(directory) => return Ok(directory),
-            Err(error) => {
-                (self.report)(Problem::new(path, None, format!("it is {}", damage(error)?), Impact::Rebuilt))
-            }
+    fn is_remote(&self, file: &SealedFile) -> bool {
+        self.remote.contains(&wal::path(self.dir, file.number))
+    }
+
+    /// Opens the directory of these files, or rebuilds it in memory. `None` if that needs the bucket.
+    fn open(&mut self, path: &Path, group: &[SealedFile]) -> io::Result<Option<Directory>> {
+        let (sealed, number) = (&self.files.sealed, group[0].directory);
+        if !self.remote.contains(path) {
+            let damage = match sealed.directory(number).and_then(|it| it.clone().verify().map(|()| it)) {
+                Ok(directory) => return Ok(Some(directory)),
+                Err(error) => damage(error)?,
+            };
+            (self.report)(Problem::new(path, None, format!("it is {damage}"), Impact::Rebuilt));
         }
-        sealed.rebuilt_directory(number)
+        group.iter().all(|file| !self.is_remote(file)).then(|| sealed.rebuilt_directory(number)).transpose()
     }
 
     /// The batches in these files that readers can ask for, by position.
@@ -88,7 +102,7 @@ impl UnsortedCheck<'_> {
                 && let Some(unseen) = self.unseen.get_mut(&batch.log)
                 && (unseen.start < batch.next && batch.next <= unseen.end)
             {
-                if unseen.start < batch.base {
+                if !self.may_skip.remove(&batch.log) && unseen.start < batch.base {
                     (self.report)(unlisted(self.dir, &(self.name)(batch.log), unseen.start..batch.base));
                 }
                 unseen.start = batch.next;
@@ -99,10 +113,11 @@ impl UnsortedCheck<'_> {
         Ok(batches)
     }
 
-    /// Reads the batches that lie in this file. Adjacent damaged batches of a log count as one problem.
-    fn file(&mut self, file: &SealedFile, batches: &[SealedBatch]) -> Result<(), InspectError> {
+    /// Reads the batches that lie in this file, and returns their number. Adjacent damaged batches of a log count as one problem.
+    fn file(&mut self, file: &SealedFile, batches: &[SealedBatch]) -> Result<u64, InspectError> {
         let (path, mut damaged) = (wal::path(self.dir, file.number), SortedMap::new());
-        for batch in batches.iter().filter(|batch| batch.file == file.sequence) {
+        let batches = batches.iter().filter(|batch| batch.file == file.sequence);
+        for batch in batches.clone() {
             if let Err(error) = read_sealed(self.files, *batch) {
                 let first = (batch.base, batch.at, damage(error).map_err(unreadable(&path))?);
                 let first = damaged.remove(&(batch.log, batch.base)).unwrap_or(first);
@@ -115,7 +130,7 @@ impl UnsortedCheck<'_> {
             (self.report)(Problem::new(&path, Some(at.into()), what, impact));
         }
         crate::SEGMENT_BYTES_DONE.add(file.len);
-        Ok(())
+        Ok(batches.count() as u64)
     }
 }
 
