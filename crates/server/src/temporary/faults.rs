@@ -4,6 +4,7 @@ use std::sync::{Arc, atomic::Ordering};
 
 use ottla_engine::groups::GroupError;
 use ottla_faults::{InvalidRule, Rule, RuleState, Rules};
+use ottla_storage::Shard;
 
 use super::{
     member::Member,
@@ -37,12 +38,15 @@ pub enum FaultError {
     /// A broker does not start again, or does not react.
     #[error(transparent)]
     Server(#[from] Error),
+    #[error("broker {0} is frozen; thaw it first")]
+    Frozen(i32),
 }
 
 /// A change of one broker.
 #[derive(Clone, Copy)]
 enum Change {
     Kill,
+    KillWithoutTakeover,
     Restart,
     Freeze,
     Thaw,
@@ -52,6 +56,12 @@ impl Faults {
     /// Closes a broker's connections, and refuses new ones. In a cluster, the others take over its partitions within about a second.
     pub async fn kill(&self, broker: i32) -> Result<(), FaultError> {
         self.change(broker, Change::Kill).await
+    }
+
+    /// Kills a running broker as if each topic had one replica in Apache Kafka: its partitions have no leader until it [restarts](Self::restart).
+    /// Its groups and transactions move to the other brokers, and topics that are created later have leaders.
+    pub async fn kill_without_takeover(&self, broker: i32) -> Result<(), FaultError> {
+        self.change(broker, Change::KillWithoutTakeover).await
     }
 
     /// Starts a broker again, with its address and its data. A broker that is alive is killed first.
@@ -120,27 +130,39 @@ impl Faults {
     }
 
     async fn change(&self, id: i32, change: Change) -> Result<(), FaultError> {
-        let site = self.site()?;
+        let (site, rules) = (self.site()?, self.rules()?.clone());
         let changing = async move {
             let mut members = site.members.lock().await;
             let ids = Vec::from_iter(members.iter().map(|member| member.id));
-            let member =
-                members.iter_mut().find(|member| member.id == id).ok_or(FaultError::NoBroker(id, ids))?;
+            let at =
+                members.iter().position(|member| member.id == id).ok_or(FaultError::NoBroker(id, ids))?;
             match change {
-                Change::Kill => member.kill(&site).await,
+                Change::Kill => members[at].kill(&site).await,
+                Change::KillWithoutTakeover => {
+                    members[at].alive().ok_or(FaultError::Killed(id))?;
+                    members[at].running().ok_or(FaultError::Frozen(id))?;
+                    // It may still be taking over from another broker.
+                    site.settle(&members).await?;
+                    rules.set_offline(id, led_partitions(id, &members));
+                    members[at].kill(&site).await;
+                }
                 Change::Restart => {
-                    member.kill(&site).await;
-                    member.start(&site).await?;
+                    members[at].kill(&site).await;
+                    members[at].start(&site).await?;
                 }
                 Change::Freeze | Change::Thaw => {
-                    if !member.set_frozen(matches!(change, Change::Freeze), &site) {
+                    if !members[at].set_frozen(matches!(change, Change::Freeze), &site) {
                         return Err(FaultError::Killed(id));
                     }
                 }
             }
-            // After a kill or a freeze, the test is meant to see the takeover.
-            if matches!(change, Change::Restart | Change::Thaw) {
+            // After a plain kill or a freeze, the test is meant to see the takeover.
+            if !matches!(change, Change::Kill | Change::Freeze) {
                 site.settle(&members).await?;
+            }
+            // Any sooner, clients would see the brokers that led its partitions in the meantime.
+            if matches!(change, Change::Restart) {
+                rules.set_online(id);
             }
             Ok(())
         };
@@ -165,4 +187,21 @@ impl Faults {
         };
         self.0.run(changing).await
     }
+}
+
+/// The topic id and the index of each partition that a broker leads. It asks all brokers, because only one may know a new topic.
+/// Internal topics are left out, because Kafka gives them three replicas.
+fn led_partitions(id: i32, members: &[Member]) -> Vec<([u8; 16], i32)> {
+    let mut partitions = Vec::new();
+    for server in members.iter().filter_map(Member::running) {
+        let (topics, view) = (server.broker().topics(), server.broker().ownership().view());
+        for topic in topics.all().filter(|topic| !topic.is_internal) {
+            for (index, log) in (0..).zip(&topic.partitions) {
+                if view.leader(Shard::of_log(log.id())).node == Some(id) {
+                    partitions.push((topic.id.0, index));
+                }
+            }
+        }
+    }
+    partitions
 }

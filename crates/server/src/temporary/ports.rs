@@ -58,7 +58,9 @@ impl Ports {
         let kafka = KafkaBroker {
             id: broker.settings().node_id,
             rules: self.rules.clone(),
-            topic_id: Arc::new(move |name: &str| broker.topics().named(name).map(|topic| topic.id.0)),
+            find_topic: Arc::new(move |name: &str| {
+                broker.topics().named(name).map(|topic| (topic.id.0, topic.partitions.len()))
+            }),
         };
         let kafka = behind.kafka.iter().map(|it| Upstream { address: it.0, kafka: Some(kafka.clone()) });
         let mqtt = behind.mqtt.iter().map(|it| Upstream { address: it.address, kafka: None });

@@ -11,8 +11,8 @@ use super::{FaultError, Faults};
 /// A status, and a message for people.
 type Refusal = (u16, String);
 
-const ROUTES: &str = "POST brokers/ID/kill, restart, freeze and thaw; POST disk/fill and free; POST groups/GROUP/rebalance; \
-                      GET, POST and DELETE rules; GET and DELETE rules/ID";
+const ROUTES: &str = "POST brokers/ID/kill, kill-without-takeover, restart, freeze and thaw; POST disk/fill and free; \
+                      POST groups/GROUP/rebalance; GET, POST and DELETE rules; GET and DELETE rules/ID";
 
 impl FaultRoutes for Faults {
     fn broker(&self) -> Option<SocketAddr> {
@@ -28,6 +28,9 @@ async fn answer(faults: Faults, FaultCall { method, path, body }: FaultCall) -> 
     let path = Vec::from_iter(path.iter().map(String::as_str));
     match (&*method, &path[..]) {
         ("POST", ["brokers", id, "kill"]) => faults.kill(number(id)?).await?,
+        ("POST", ["brokers", id, "kill-without-takeover"]) => {
+            faults.kill_without_takeover(number(id)?).await?
+        }
         ("POST", ["brokers", id, "restart"]) => faults.restart(number(id)?).await?,
         ("POST", ["brokers", id, "freeze"]) => faults.freeze(number(id)?).await?,
         ("POST", ["brokers", id, "thaw"]) => faults.thaw(number(id)?).await?,
@@ -57,7 +60,10 @@ impl From<FaultError> for Refusal {
         let status = match error {
             FaultError::Rule(_) => 400,
             FaultError::Off | FaultError::NoBroker(..) | FaultError::NoRule(_) => 404,
-            FaultError::Killed(_) | FaultError::NoneRuns | FaultError::NoMembers(_) => 409,
+            FaultError::Killed(_)
+            | FaultError::Frozen(_)
+            | FaultError::NoneRuns
+            | FaultError::NoMembers(_) => 409,
             FaultError::Group(_) | FaultError::Server(_) => 503,
         };
         (status, error.to_string())

@@ -6,11 +6,13 @@
 //! | `port` | an address that can close, open again and freeze |
 //! | `relay` | one connection of a Kafka client: its frames, and the order of its answers |
 //! | `rule`, `rules` | what a test asks for; the rules in force, and the choice of one for a request |
+//! | `offline` | the partitions that have no leader after a kill without takeover |
 //! | `plan` | what happens to one request, and to its answer |
 //! | `refusals` | the responses with which rules refuse requests |
 //!
 //! The tests are those of `ottla-server`, in `temporary/tests/`.
 
+mod offline;
 mod plan;
 mod port;
 mod refusals;

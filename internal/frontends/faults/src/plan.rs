@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::{
     DecodeError, EncodeError, Encoder, Piece, Request, RequestHeader, Response, decode_response,
-    encode_request, encode_response, messages::fetch::FetchResponse,
+    encode_request, encode_response,
 };
 use thiserror::Error;
 use tokio::{sync::watch, time::timeout};
@@ -88,11 +88,12 @@ impl Plan {
         Ok(Self::pass(joined(out), Answer::Edited(Box::new(edit))))
     }
 
-    /// Takes the records out of the broker's answer to a Fetch, if the condition holds by then. The client asks for them again.
-    pub(crate) fn without_records_if(
+    /// Changes the broker's answer, if `cause` finds a cause for that when the answer arrives.
+    pub(crate) fn edit_answer_if<R: Response, C>(
         self,
         header: &RequestHeader,
-        condition: impl FnOnce() -> bool + Send + 'static,
+        cause: impl FnOnce() -> Option<C> + Send + 'static,
+        edit: impl FnOnce(C, &mut R) + Send + 'static,
     ) -> Self {
         let (correlation_id, version) = (header.correlation_id, header.api_version);
         let earlier = match self.answer {
@@ -102,13 +103,9 @@ impl Plan {
         };
         let edit = move |frame: Bytes| {
             let frame = earlier(frame)?;
-            if !condition() {
-                return Ok(frame);
-            }
-            let (_, mut response) = decode_response::<FetchResponse>(&frame.slice(LENGTH_BYTES..), version)?;
-            for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                partition.records = Bytes::new().into();
-            }
+            let Some(cause) = cause() else { return Ok(frame) };
+            let (_, mut response) = decode_response::<R>(&frame.slice(LENGTH_BYTES..), version)?;
+            edit(cause, &mut response);
             response_frame(correlation_id, version, &response)
         };
         Self { answer: Answer::Edited(Box::new(edit)), ..self }

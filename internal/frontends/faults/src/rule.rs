@@ -19,6 +19,7 @@ const DELAY_MS_MAX: u64 = 3_600_000;
 pub struct Rule {
     request: Option<String>,
     topic: Option<String>,
+    partition: Option<i32>,
     client: Option<String>,
     broker: Option<i32>,
     count: Option<u64>,
@@ -60,6 +61,7 @@ pub(crate) enum Action {
 pub(crate) struct Checked {
     pub(crate) request: Option<ApiKey>,
     pub(crate) topic: Option<String>,
+    pub(crate) partition: Option<i32>,
     pub(crate) client: Option<String>,
     pub(crate) broker: Option<i32>,
     pub(crate) count: Option<u64>,
@@ -102,6 +104,11 @@ impl Rule {
         Self { topic: Some(name.into()), ..self }
     }
 
+    /// Applies only to requests that name this partition of the rule's [`topic`](Self::topic). An error leaves their other partitions alone.
+    pub fn partition(self, index: i32) -> Self {
+        Self { partition: Some(index), ..self }
+    }
+
     /// Applies only to requests with this client id.
     pub fn client(self, id: impl Into<String>) -> Self {
         Self { client: Some(id.into()), ..self }
@@ -125,15 +132,25 @@ impl Rule {
             format!("a rule with an error needs one of these requests: {}", Kind::names(|_| true))
         } else if self.topic.is_some() && request.is_some() && !kind.is_some_and(Kind::has_topics) {
             format!("a rule can name a topic only for these requests: {}", Kind::names(Kind::has_topics))
+        } else if self.partition.is_some() && self.topic.is_none() {
+            "a rule with a partition needs a topic".into()
+        } else if self.partition.is_some_and(i32::is_negative) {
+            "partition must be at least 0; without a partition, a rule applies to the whole topic".into()
+        } else if self.partition.is_some() && kind.is_some_and(|kind| !kind.has_partitions()) {
+            format!(
+                "a rule can name a partition only for these requests: {}",
+                Kind::names(Kind::has_partitions)
+            )
         } else if let Some(id) = self.broker.filter(|id| !brokers.contains(id)) {
             format!("there is no broker {id}; the ids are {brokers:?}")
         } else if self.count == Some(0) {
             "count must be at least 1; without a count, a rule applies until it is removed".into()
         } else {
-            let Self { topic, client, broker, count, .. } = self.clone();
+            let Self { topic, partition, client, broker, count, .. } = self.clone();
             return Ok(Checked {
                 request,
                 topic,
+                partition,
                 client,
                 broker,
                 count,

@@ -3,13 +3,14 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
-use ottla_protocol::{ApiKey, ErrorCode, RequestFrame};
+use ottla_protocol::{ApiKey, ErrorCode, RequestFrame, RequestHeader, messages::fetch::FetchResponse};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
 
 use crate::{
     InvalidRule, Rule,
+    offline::{DeadLeaders, FindTopic, Offline},
     plan::{Answer, Delay, LENGTH_BYTES, Plan, Unreadable},
     refusals::{self, FirstBatches, Kind, Selection},
     rule::{Action, Checked, Moment},
@@ -29,6 +30,7 @@ struct State {
     rules: Vec<(RuleState, Checked)>,
     last_id: u64,
     is_disk_full: bool,
+    dead_leaders: Arc<DeadLeaders>,
     first_batches: FirstBatches,
 }
 
@@ -47,8 +49,8 @@ pub struct RuleState {
 pub struct KafkaBroker {
     pub id: i32,
     pub rules: Rules,
-    /// Finds the id of a topic, because newer requests do not have its name.
-    pub topic_id: Arc<TopicIdOf>,
+    /// Finds the id and the partition count of a topic. Newer requests do not have its name.
+    pub find_topic: Arc<FindTopic>,
 }
 
 /// The effect of a rule on a matching request.
@@ -57,8 +59,6 @@ struct Hit {
     selection: Selection,
     rule: watch::Receiver<()>,
 }
-
-type TopicIdOf = dyn Fn(&str) -> Option<[u8; 16]> + Send + Sync;
 
 impl Rules {
     /// No rules yet, for the brokers with these ids.
@@ -102,6 +102,20 @@ impl Rules {
     pub fn set_disk_full(&self, is_full: bool) {
         self.0.lock().is_disk_full = is_full;
     }
+
+    /// Shows a broker's partitions, given by topic id and index, without a leader. A partition that is offline already keeps its broker.
+    pub fn set_offline(&self, broker: i32, partitions: Vec<([u8; 16], i32)>) {
+        let mut state = self.0.lock();
+        let leaders = Arc::make_mut(&mut state.dead_leaders);
+        for (topic, index) in partitions {
+            leaders.entry((topic.into(), index)).or_insert(broker);
+        }
+    }
+
+    /// Shows the leaders of a broker's offline partitions again.
+    pub fn set_online(&self, broker: i32) {
+        Arc::make_mut(&mut self.0.lock().dead_leaders).retain(|_, dead| *dead != broker);
+    }
 }
 
 impl KafkaBroker {
@@ -116,26 +130,51 @@ impl KafkaBroker {
         let key = request.header.api_key;
         let mut state = self.rules.0.lock();
         let hit = self.hit(&mut state, &request);
-        let refusal = match &hit {
-            Some(Hit { action: Action::Refuse(code), selection, .. }) => Some((*code, selection.clone())),
-            _ if state.is_disk_full && key == ApiKey::PRODUCE => {
-                Some((ErrorCode::KAFKA_STORAGE_ERROR, Selection::All))
-            }
-            _ => None,
-        };
-        let plan = || refusals::plan(frame, &request, refusal, &mut state.first_batches);
+        let mut refusals = Vec::new();
+        if let Some(Hit { action: Action::Refuse(code), selection, .. }) = &hit {
+            refusals.push((*code, selection.clone()));
+        }
+        if let Some(offline) = self.offline(&state).filter(|_| Offline::REFUSED.contains(&key)) {
+            refusals.push((ErrorCode::NOT_LEADER_OR_FOLLOWER, Selection::Offline(offline)));
+        }
+        if state.is_disk_full && key == ApiKey::PRODUCE {
+            refusals.push((ErrorCode::KAFKA_STORAGE_ERROR, Selection::All));
+        }
+        let mut plan = || refusals::plan(frame, &request, &refusals, &mut state.first_batches);
         let plan = match hit.map(|hit| (hit.action, hit.rule)) {
             Some((Action::Drop(Moment::Before), _)) => Plan::answer(Answer::Close),
             Some((Action::Drop(Moment::After), _)) => plan()?.without_answer(),
             Some((Action::Delay(time), rule)) => Plan { delay: Some(Delay { time, rule }), ..plan()? },
             Some((Action::Refuse(_), _)) | None => plan()?,
         };
-        if key != ApiKey::FETCH {
-            return Ok(plan);
+        Ok(self.edit_answer(plan, &request.header, state.last_id))
+    }
+
+    /// A request may wait at the broker while a test causes a fault. So these changes depend on the state when the answer arrives.
+    fn edit_answer(&self, plan: Plan, header: &RequestHeader, last_id: u64) -> Plan {
+        let (broker, rules, version) = (self.clone(), self.rules.clone(), header.api_version);
+        let offline = move || broker.offline(&broker.rules.0.lock());
+        let new_rule = move || (rules.0.lock().last_id != last_id).then_some(());
+        match header.api_key {
+            ApiKey::METADATA => {
+                plan.edit_answer_if(header, offline, move |it, answer| it.edit_metadata(answer, version))
+            }
+            ApiKey::DESCRIBE_TOPIC_PARTITIONS => {
+                plan.edit_answer_if(header, offline, |it, answer| it.edit_description(answer))
+            }
+            // It must not carry records past a new rule. The client asks for them again.
+            ApiKey::FETCH => plan.edit_answer_if(header, new_rule, |(), answer: &mut FetchResponse| {
+                for partition in answer.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    partition.records = Bytes::new().into();
+                }
+            }),
+            _ => plan,
         }
-        // A Fetch may wait at the broker while a test adds a rule, and must not carry records past that rule.
-        let (rules, last_id) = (self.rules.clone(), state.last_id);
-        Ok(plan.without_records_if(&request.header, move || rules.0.lock().last_id != last_id))
+    }
+
+    fn offline(&self, state: &State) -> Option<Offline> {
+        (!state.dead_leaders.is_empty())
+            .then(|| Offline { leaders: state.dead_leaders.clone(), find_topic: self.find_topic.clone() })
     }
 
     /// Counts the request at the first rule that fits it and is not used up.
@@ -146,7 +185,7 @@ impl KafkaBroker {
                 && rule.request.is_none_or(|wanted| wanted == key)
                 && rule.broker.is_none_or(|wanted| wanted == self.id)
                 && rule.client.as_deref().is_none_or(|wanted| wanted == client);
-            let selection = fits.then(|| self.selection(rule))?;
+            let selection = fits.then(|| self.selection(rule)).flatten()?;
             if rule.topic.is_some() && !Kind::of(key)?.names_any(request, &selection) {
                 return None;
             }
@@ -156,11 +195,16 @@ impl KafkaBroker {
         })
     }
 
-    fn selection(&self, rule: &Checked) -> Selection {
-        match &rule.topic {
-            Some(name) => Selection::Topic { id: (self.topic_id)(name).map(Into::into), name: name.clone() },
-            None => Selection::All,
-        }
+    /// `None` if the topic lacks the rule's partition. Otherwise Metadata would count hits that have no effect.
+    fn selection(&self, rule: &Checked) -> Option<Selection> {
+        let Some(name) = &rule.topic else { return Some(Selection::All) };
+        let (id, count) = (self.find_topic)(name).unzip();
+        let may_exist = rule.partition.zip(count).is_none_or(|(index, count)| (index as usize) < count);
+        may_exist.then(|| Selection::Topic {
+            name: name.clone(),
+            id: id.map(Into::into),
+            partition: rule.partition,
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{io::ErrorKind, time::Duration};
 
 use ottla_lean::LeanSort;
+use ottla_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use ottla_storage::{Clock, SystemClock};
 use ottla_testing_internal::{eventually, mqtt, time_limit};
 
@@ -87,6 +88,59 @@ fn the_others_take_over_from_a_killed_broker_until_it_returns() {
     assert_eq!(http(&temporary, "GET", "broker", &[], "").1["node_id"], 1);
     fault(&temporary, "brokers/0/restart");
     assert_eq!(leaders(&mut client(&temporary, 0)), before);
+    await_records(&temporary, None);
+}
+
+/// The expected answers are those of Apache Kafka 4.4.0.
+#[test]
+fn without_takeover_partitions_have_no_leader_until_their_broker_returns() {
+    let temporary = with_faults(3);
+    let before = fill(&temporary);
+    let at = before.iter().position(|leader| *leader == 0).unwrap();
+    let without =
+        |dead: &[i32]| Vec::from_iter(before.iter().map(|id| if dead.contains(id) { -1 } else { *id }));
+    fault(&temporary, "brokers/0/kill-without-takeover");
+    assert_eq!(http(&temporary, "POST", "faults/brokers/0/kill-without-takeover", &[], "").0, 409);
+
+    for broker in [1, 2] {
+        let mut client = client(&temporary, broker);
+        assert_eq!(leaders(&mut client), without(&[0]));
+        for version in 0..=13 {
+            let topics = vec![MetadataRequestTopic { name: Some("a".into()), ..Default::default() }];
+            let answer =
+                client.call(version, &MetadataRequest { topics: Some(topics), ..Default::default() });
+            assert_eq!(Vec::from_iter(answer.brokers.iter().map(|it| it.node_id)), [1, 2]);
+            let it = answer.topics[0].partitions[at].clone();
+            let dead_from = |first| Vec::from_iter((version >= first).then_some(0));
+            assert_eq!((it.error_code, it.leader_id), (ErrorCode::LEADER_NOT_AVAILABLE, -1));
+            assert_eq!(
+                [it.replica_nodes, it.isr_nodes, it.offline_replicas],
+                [dead_from(1), vec![], dead_from(5)]
+            );
+        }
+        let topics = client.call(0, &DescribeTopicPartitionsRequest::default()).topics;
+        let it = topics.iter().find(|it| it.name.as_deref() == Some("a")).unwrap().partitions[at].clone();
+        assert_eq!((it.error_code, it.leader_id, it.offline_replicas), (ErrorCode::NONE, -1, vec![0]));
+
+        let request = fetch(&metadata(&mut client, &["a"]));
+        let fetched = client.call(17, &request).responses.remove(0).partitions;
+        let codes = [
+            try_produce(&mut client, "a", at as i32),
+            fetched.iter().find(|it| it.partition_index == at as i32).unwrap().error_code,
+            client.call(6, &list_end("a", at as i32)).topics[0].partitions[0].error_code,
+        ];
+        assert_eq!(codes, [ErrorCode::NOT_LEADER_OR_FOLLOWER; 3]);
+        assert_eq!(fetched.iter().filter(|it| !it.records.is_empty()).count(), 1);
+    }
+    assert!(
+        metadata(&mut client(&temporary, 2), &["new"]).topics[0].partitions.iter().all(|it| it.leader_id > 0)
+    );
+
+    fault(&temporary, "brokers/1/kill-without-takeover");
+    assert_eq!(leaders(&mut client(&temporary, 2)), without(&[0, 1]));
+    fault(&temporary, "brokers/0/restart");
+    assert_eq!(leaders(&mut client(&temporary, 2)), without(&[1]));
+    fault(&temporary, "brokers/1/restart");
     await_records(&temporary, None);
 }
 

@@ -9,6 +9,7 @@ use std::{fs, net::TcpStream};
 use ottla_protocol::{
     ErrorCode,
     messages::{
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse},
         produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
@@ -59,6 +60,19 @@ fn produce(topics: &[&str], index: i32) -> ProduceRequest {
 
 fn try_produce(client: &mut TestClient, topic: &str, partition: i32) -> ErrorCode {
     client.call(9, &produce(&[topic], partition)).responses[0].partition_responses[0].error_code
+}
+
+/// Waits for records in all partitions of these topics.
+fn fetch(topics: &MetadataResponse) -> FetchRequest {
+    let partition =
+        |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
+    let topics = topics.topics.iter().map(|it| FetchTopic {
+        topic: it.name.clone().unwrap(),
+        topic_id: it.topic_id,
+        partitions: (0..).take(it.partitions.len()).map(partition).collect(),
+        ..Default::default()
+    });
+    FetchRequest { max_wait_ms: 600_000, min_bytes: 1 << 20, topics: topics.collect(), ..Default::default() }
 }
 
 fn list_end(topic: &str, partition_index: i32) -> ListOffsetsRequest {
@@ -191,6 +205,15 @@ fn the_routes_refuse_mistakes_and_other_sites() {
             r#"{"drop": "after", "request": "Heartbeat", "topic": "a"}"#,
             400,
             "a topic only for",
+        ),
+        ("POST", "rules", r#"{"drop": "after", "partition": 0}"#, 400, "needs a topic"),
+        ("POST", "rules", r#"{"drop": "after", "topic": "a", "partition": -1}"#, 400, "at least 0"),
+        (
+            "POST",
+            "rules",
+            r#"{"error": 19, "request": "CreateTopics", "topic": "a", "partition": 0}"#,
+            400,
+            "a partition only for",
         ),
         ("POST", "rules", r#"{"drop": "after", "broker": 3}"#, 400, "there is no broker 3"),
         ("POST", "rules", r#"{"drop": "after", "count": 0}"#, 400, "at least 1"),

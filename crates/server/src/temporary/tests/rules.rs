@@ -13,13 +13,12 @@ use ottla_protocol::{
         create_topics::{CreatableTopic, CreateTopicsRequest},
         delete_topics::{DeleteTopicState, DeleteTopicsRequest},
         end_txn::EndTxnRequest,
-        fetch::{FetchPartition, FetchRequest, FetchTopic},
         find_coordinator::FindCoordinatorRequest,
         heartbeat::HeartbeatRequest,
         init_producer_id::InitProducerIdRequest,
         join_group::JoinGroupRequest,
         leave_group::LeaveGroupRequest,
-        offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic},
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
         produce::ProduceResponse,
         sync_group::SyncGroupRequest,
@@ -43,17 +42,6 @@ fn start() -> (Temporary, TestClient) {
     let mut client = client(&temporary, 0);
     metadata(&mut client, &["a", "b"]);
     (temporary, client)
-}
-
-fn fetch(topics: &MetadataResponse) -> FetchRequest {
-    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
-    let topics = topics.topics.iter().map(|it| FetchTopic {
-        topic: it.name.clone().unwrap(),
-        topic_id: it.topic_id,
-        partitions: partitions.clone(),
-        ..Default::default()
-    });
-    FetchRequest { max_wait_ms: 600_000, min_bytes: 1 << 20, topics: topics.collect(), ..Default::default() }
 }
 
 #[test]
@@ -159,6 +147,48 @@ fn an_error_for_one_topic_leaves_the_others_alone() {
     let answer = metadata(&mut client, &["a", "b"]);
     assert_eq!(Vec::from_iter(answer.topics.iter().map(|it| it.error_code)), [CODE, ErrorCode::NONE]);
     assert_eq!(answer.brokers, topics.brokers);
+}
+
+#[test]
+fn an_error_for_one_partition_leaves_the_others_alone() {
+    let temporary =
+        Server::builder().set("num.partitions", 2).temporary().faults(true).start_blocking().unwrap();
+    let (faults, mut client) = (temporary.faults(), client(&temporary, 0));
+    let topics = metadata(&mut client, &["a"]);
+    let add = |rule: Rule, partition| faults.add_rule(rule.topic("a").partition(partition)).unwrap().id;
+    let missing = add(Rule::drop_before(), 2);
+    let rules = ["Produce", "Fetch", "ListOffsets", "OffsetCommit"].map(|request| add(refusal(request), 0));
+    add(Rule::error("LEADER_NOT_AVAILABLE").request("Metadata"), 0);
+    let expected = [(1, ErrorCode::NONE), (0, CODE)];
+
+    let mut request = produce(&["a"], 0);
+    request.topic_data[0].partition_data.append(&mut produce(&["a"], 1).topic_data[0].partition_data);
+    let answered = client.call(9, &request).responses.remove(0).partition_responses;
+    assert_eq!(Vec::from_iter(answered.iter().map(|it| (it.index, it.error_code))), expected);
+    assert_eq!(try_produce(&mut client, "a", 1), ErrorCode::NONE);
+    assert_eq!([0, 1].map(|partition| end_offset(&mut client, "a", partition)), [-1, 2]);
+    for version in [11, 17] {
+        let answered = client.call(version, &fetch(&topics)).responses.remove(0).partitions;
+        assert_eq!(Vec::from_iter(answered.iter().map(|it| (it.partition_index, it.error_code))), expected);
+    }
+
+    let partition = |partition_index| OffsetCommitRequestPartition { partition_index, ..Default::default() };
+    let topic = OffsetCommitRequestTopic {
+        name: "a".into(),
+        partitions: [0, 1].map(partition).into(),
+        ..Default::default()
+    };
+    let request =
+        OffsetCommitRequest { group_id: "readers".into(), topics: vec![topic], ..Default::default() };
+    let answered = client.call(8, &request).topics.remove(0).partitions;
+    assert_eq!(Vec::from_iter(answered.iter().map(|it| (it.partition_index, it.error_code))), expected);
+
+    let topic = metadata(&mut client, &["a"]).topics.remove(0);
+    let leaders = Vec::from_iter(topic.partitions.iter().map(|it| (it.leader_id, it.error_code)));
+    assert_eq!(leaders, [(-1, ErrorCode::LEADER_NOT_AVAILABLE), (0, ErrorCode::NONE)]);
+    assert_eq!(topic.error_code, ErrorCode::NONE);
+    let hits = |id| faults.rule(id).unwrap().hits;
+    assert_eq!((hits(missing), rules.map(hits)), (0, [1, 2, 1, 1]));
 }
 
 #[test]

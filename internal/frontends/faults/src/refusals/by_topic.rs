@@ -1,4 +1,4 @@
-//! Requests with an error for each topic or partition. The broker gets the topics that a rule does not select.
+//! Requests with an error for each topic or partition. The broker gets the parts that are not refused.
 
 use bytes::Bytes;
 use ottla_protocol::{
@@ -27,12 +27,12 @@ use ottla_protocol::{
     },
 };
 
-use super::Selection;
+use super::{Refusals, Selection};
 use crate::plan::{Plan, Unreadable};
 
 /// A request that lists topics, and whose response lists them again.
 pub(super) trait ByTopic: Request<Response: Default> + 'static {
-    type Asked;
+    type Asked: Clone;
     type Answered: Send + 'static;
 
     fn asked(&mut self) -> &mut Vec<Self::Asked>;
@@ -43,36 +43,65 @@ pub(super) trait ByTopic: Request<Response: Default> + 'static {
 
     fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered;
 
+    /// Keeps some partitions of a topic, and returns whether anything is left. The default is for requests without partitions.
+    fn retain(_topic: &mut Self::Asked, keep: impl Fn(Option<i32>) -> bool) -> bool {
+        keep(None)
+    }
+
+    /// Adds a refusal to a response. Some clients keep only the last entry of a topic, so each topic appears once.
+    fn merge(topics: &mut Vec<Self::Answered>, refused: Self::Answered) {
+        topics.push(refused);
+    }
+
     /// Makes the broker answer the rest at once, as it does when a part fails.
     fn stop_waiting(&mut self) {}
 }
 
 pub(super) fn names_any<R: ByTopic>(frame: &RequestFrame, selection: &Selection) -> Result<bool, Unreadable> {
-    Ok(frame.request::<R>()?.asked().iter().any(|topic| selection.has(R::name_and_id(topic))))
+    Ok(frame.request::<R>()?.asked().iter().any(|topic| split::<R>(topic, selection).0.is_some()))
 }
 
-pub(super) fn refuse<R: ByTopic>(
-    frame: &RequestFrame,
-    selection: &Selection,
-    code: ErrorCode,
-) -> Result<Plan, Unreadable> {
-    let mut request = frame.request::<R>()?;
-    let selected = request.asked().extract_if(.., |topic| selection.has(R::name_and_id(topic)));
-    let refused = Vec::from_iter(selected.map(|topic| R::refusal(topic, code)));
-    if request.asked().is_empty() {
-        let mut response = <R::Response>::default();
-        *R::answered(&mut response) = refused;
-        return Plan::respond(&frame.header, &response);
+pub(super) fn refuse<R: ByTopic>(frame: &RequestFrame, refusals: &Refusals) -> Result<Plan, Unreadable> {
+    let (mut request, mut refused) = (frame.request::<R>()?, Vec::new());
+    for (code, selection) in refusals {
+        for topic in std::mem::take(request.asked()) {
+            let (selected, rest) = split::<R>(&topic, selection);
+            refused.extend(selected.map(|topic| R::refusal(topic, *code)));
+            request.asked().extend(rest);
+        }
     }
-    request.stop_waiting();
-    Plan::edit(&frame.header, &request, move |response| R::answered(response).extend(refused))
+    let has_refused = !refused.is_empty();
+    let add_refused = move |response: &mut R::Response| {
+        refused.into_iter().for_each(|topic| R::merge(R::answered(response), topic));
+    };
+    if has_refused {
+        if request.asked().is_empty() {
+            let mut response = <R::Response>::default();
+            add_refused(&mut response);
+            return Plan::respond(&frame.header, &response);
+        }
+        request.stop_waiting();
+    }
+    Plan::edit(&frame.header, &request, add_refused)
+}
+
+/// The selected part of a topic, and the rest.
+fn split<R: ByTopic>(topic: &R::Asked, selection: &Selection) -> (Option<R::Asked>, Option<R::Asked>) {
+    let part = |is_selected: bool| {
+        let mut part = topic.clone();
+        R::retain(&mut part, |index| selection.has(R::name_and_id(topic), index) == is_selected)
+            .then_some(part)
+    };
+    (part(true), part(false))
 }
 
 /// A request without a list asks for all topics. In version 0, an empty list does so.
 pub(super) fn metadata_names_any(frame: &RequestFrame, selection: &Selection) -> Result<bool, Unreadable> {
     Ok(frame.request::<MetadataRequest>()?.topics.is_none_or(|topics| {
         (topics.is_empty() && frame.header.api_version == 0)
-            || topics.iter().any(|it| selection.has((it.name.as_deref().unwrap_or_default(), it.topic_id)))
+            || topics.iter().any(|it| {
+                selection.has((it.name.as_deref().unwrap_or_default(), it.topic_id), selection.partition())
+            })
     }))
 }
 
@@ -85,8 +114,18 @@ pub(super) fn refuse_metadata(
     let selection = selection.clone();
     Plan::edit(&frame.header, &frame.request::<MetadataRequest>()?, move |response| {
         for topic in &mut response.topics {
-            if selection.has((topic.name.as_deref().unwrap_or_default(), topic.topic_id)) {
+            let key = (topic.name.as_deref().unwrap_or_default(), topic.topic_id);
+            if selection.has(key, None) {
                 (topic.error_code, topic.partitions) = (code, Vec::new());
+            }
+            for partition in
+                topic.partitions.iter_mut().filter(|it| selection.has(key, Some(it.partition_index)))
+            {
+                partition.error_code = code;
+                // Kafka never names a leader beside these errors, and some clients look only at the leader.
+                if [ErrorCode::LEADER_NOT_AVAILABLE, ErrorCode::LISTENER_NOT_FOUND].contains(&code) {
+                    partition.leader_id = -1;
+                }
             }
         }
     })
@@ -126,6 +165,18 @@ impl ByTopic for FetchRequest {
     fn stop_waiting(&mut self) {
         self.max_wait_ms = 0;
     }
+
+    fn retain(topic: &mut Self::Asked, keep: impl Fn(Option<i32>) -> bool) -> bool {
+        topic.partitions.retain(|it| keep(Some(it.partition)));
+        !topic.partitions.is_empty()
+    }
+
+    fn merge(topics: &mut Vec<Self::Answered>, refused: Self::Answered) {
+        match topics.iter_mut().find(|it| it.topic == refused.topic && it.topic_id == refused.topic_id) {
+            Some(topic) => topic.partitions.extend(refused.partitions),
+            None => topics.push(refused),
+        }
+    }
 }
 
 impl ByTopic for ListOffsetsRequest {
@@ -152,6 +203,18 @@ impl ByTopic for ListOffsetsRequest {
         };
         let partitions = topic.partitions.iter().map(refuse).collect();
         ListOffsetsTopicResponse { name: topic.name, partitions, ..Default::default() }
+    }
+
+    fn retain(topic: &mut Self::Asked, keep: impl Fn(Option<i32>) -> bool) -> bool {
+        topic.partitions.retain(|it| keep(Some(it.partition_index)));
+        !topic.partitions.is_empty()
+    }
+
+    fn merge(topics: &mut Vec<Self::Answered>, refused: Self::Answered) {
+        match topics.iter_mut().find(|it| it.name == refused.name) {
+            Some(topic) => topic.partitions.extend(refused.partitions),
+            None => topics.push(refused),
+        }
     }
 }
 
@@ -183,6 +246,18 @@ impl ByTopic for OffsetCommitRequest {
             topic_id: topic.topic_id,
             partitions,
             ..Default::default()
+        }
+    }
+
+    fn retain(topic: &mut Self::Asked, keep: impl Fn(Option<i32>) -> bool) -> bool {
+        topic.partitions.retain(|it| keep(Some(it.partition_index)));
+        !topic.partitions.is_empty()
+    }
+
+    fn merge(topics: &mut Vec<Self::Answered>, refused: Self::Answered) {
+        match topics.iter_mut().find(|it| it.name == refused.name && it.topic_id == refused.topic_id) {
+            Some(topic) => topic.partitions.extend(refused.partitions),
+            None => topics.push(refused),
         }
     }
 }
@@ -217,6 +292,18 @@ impl ByTopic for TxnOffsetCommitRequest {
             ..Default::default()
         }
     }
+
+    fn retain(topic: &mut Self::Asked, keep: impl Fn(Option<i32>) -> bool) -> bool {
+        topic.partitions.retain(|it| keep(Some(it.partition_index)));
+        !topic.partitions.is_empty()
+    }
+
+    fn merge(topics: &mut Vec<Self::Answered>, refused: Self::Answered) {
+        match topics.iter_mut().find(|it| it.name == refused.name && it.topic_id == refused.topic_id) {
+            Some(topic) => topic.partitions.extend(refused.partitions),
+            None => topics.push(refused),
+        }
+    }
 }
 
 /// Only brokers send the versions from 4 on.
@@ -244,6 +331,18 @@ impl ByTopic for AddPartitionsToTxnRequest {
         };
         let results_by_partition = topic.partitions.into_iter().map(refuse).collect();
         AddPartitionsToTxnTopicResult { name: topic.name, results_by_partition, ..Default::default() }
+    }
+
+    fn retain(topic: &mut Self::Asked, keep: impl Fn(Option<i32>) -> bool) -> bool {
+        topic.partitions.retain(|it| keep(Some(*it)));
+        !topic.partitions.is_empty()
+    }
+
+    fn merge(topics: &mut Vec<Self::Answered>, refused: Self::Answered) {
+        match topics.iter_mut().find(|it| it.name == refused.name) {
+            Some(topic) => topic.results_by_partition.extend(refused.results_by_partition),
+            None => topics.push(refused),
+        }
     }
 }
 

@@ -22,31 +22,48 @@ use ottla_protocol::{
 
 use self::by_topic::ByTopic;
 pub(crate) use self::produce::FirstBatches;
-use crate::plan::{Answer, Plan, Unreadable};
+use crate::{
+    offline::Offline,
+    plan::{Answer, Plan, Unreadable},
+};
 
-/// The topics to which a rule applies.
-#[derive(Clone, Debug)]
+/// The topics and partitions to which a fault applies.
+#[derive(Clone)]
 pub(crate) enum Selection {
     All,
     /// It has no id while it does not exist.
     Topic {
         name: String,
         id: Option<Uuid>,
+        partition: Option<i32>,
     },
+    Offline(Offline),
 }
 
 impl Selection {
-    /// Whether it has a topic of a request. The version of the request decides whether the name or the id is empty.
-    fn has(&self, (other_name, other_id): (&str, Uuid)) -> bool {
+    /// Whether it has a partition of a request, or without an index, a whole topic.
+    /// The version of the request decides whether the topic's name or its id is empty.
+    fn has(&self, topic: (&str, Uuid), index: Option<i32>) -> bool {
         match self {
             Self::All => true,
-            Self::Topic { name, id } => name == other_name || *id == Some(other_id),
+            Self::Topic { name, id, partition } => {
+                (name == topic.0 || *id == Some(topic.1)) && (partition.is_none() || *partition == index)
+            }
+            Self::Offline(offline) => index.is_some_and(|index| offline.dead_leader(topic, index).is_some()),
         }
+    }
+
+    /// The partition that a rule names.
+    fn partition(&self) -> Option<i32> {
+        if let Self::Topic { partition, .. } = self { *partition } else { None }
     }
 }
 
+/// The errors for the parts of a request. A part gets the first error that selects it.
+type Refusals = [(ErrorCode, Selection)];
+
 type NamesAny = fn(&RequestFrame, &Selection) -> Result<bool, Unreadable>;
-type RefuseTopics = fn(&RequestFrame, &Selection, ErrorCode) -> Result<Plan, Unreadable>;
+type RefuseTopics = fn(&RequestFrame, &Refusals) -> Result<Plan, Unreadable>;
 type RefuseWhole = fn(&RequestFrame, ErrorCode) -> Result<Plan, Unreadable>;
 
 /// A kind of request that a rule can refuse.
@@ -57,6 +74,7 @@ pub(crate) struct Kind {
 
 enum Way {
     Produce,
+    Metadata,
     ByTopic(NamesAny, RefuseTopics),
     Whole(RefuseWhole),
 }
@@ -66,10 +84,7 @@ impl Kind {
         Self { key: ApiKey::PRODUCE, way: Way::Produce },
         Self::by_topic::<FetchRequest>(),
         Self::by_topic::<ListOffsetsRequest>(),
-        Self {
-            key: ApiKey::METADATA,
-            way: Way::ByTopic(by_topic::metadata_names_any, by_topic::refuse_metadata),
-        },
+        Self { key: ApiKey::METADATA, way: Way::Metadata },
         Self::by_topic::<OffsetCommitRequest>(),
         Self::whole(ApiKey::OFFSET_FETCH, whole::offset_fetch),
         Self::whole(ApiKey::FIND_COORDINATOR, whole::find_coordinator),
@@ -111,27 +126,36 @@ impl Kind {
         !matches!(self.way, Way::Whole(_))
     }
 
-    /// Whether a request names a selected topic.
+    /// Whether a rule can select its partitions.
+    pub(crate) fn has_partitions(&self) -> bool {
+        self.has_topics() && ![ApiKey::CREATE_TOPICS, ApiKey::CREATE_PARTITIONS].contains(&self.key)
+    }
+
+    /// Whether a request names a selected topic or partition.
     pub(crate) fn names_any(&self, request: &RequestFrame, selection: &Selection) -> bool {
         match self.way {
             Way::Produce => produce::names_any(request, selection).unwrap_or(false),
+            Way::Metadata => by_topic::metadata_names_any(request, selection).unwrap_or(false),
             Way::ByTopic(names_any, _) => names_any(request, selection).unwrap_or(false),
             Way::Whole(_) => false,
         }
     }
 }
 
-/// Plans a request, whose frame is `bytes`. `refusal` has the error of a rule, and its topics.
+/// Plans a request, whose frame is `bytes`.
 pub(crate) fn plan(
     bytes: &Bytes,
     request: &RequestFrame,
-    refusal: Option<(ErrorCode, Selection)>,
+    refusals: &Refusals,
     first_batches: &mut FirstBatches,
 ) -> Result<Plan, Unreadable> {
-    match (Kind::of(request.header.api_key).map(|kind| &kind.way), refusal) {
-        (Some(Way::Produce), refusal) => produce::plan(bytes, request, refusal, first_batches),
-        (Some(Way::ByTopic(_, refuse)), Some((code, selection))) => refuse(request, &selection, code),
-        (Some(Way::Whole(refuse)), Some((code, _))) => refuse(request, code),
+    match (Kind::of(request.header.api_key).map(|kind| &kind.way), refusals) {
+        (Some(Way::Produce), _) => produce::plan(bytes, request, refusals, first_batches),
+        (Some(Way::Metadata), [(code, selection), ..]) => {
+            by_topic::refuse_metadata(request, selection, *code)
+        }
+        (Some(Way::ByTopic(_, refuse)), [_, ..]) => refuse(request, refusals),
+        (Some(Way::Whole(refuse)), [(code, _), ..]) => refuse(request, *code),
         _ => Ok(Plan::pass(bytes.clone(), Answer::FromBroker)),
     }
 }

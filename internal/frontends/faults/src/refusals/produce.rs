@@ -15,7 +15,7 @@ use ottla_protocol::{
 };
 use ottla_records::BatchHeader;
 
-use super::Selection;
+use super::{Refusals, Selection};
 use crate::plan::{Answer, Plan, Unreadable};
 
 /// The most first batches that are remembered.
@@ -26,7 +26,7 @@ const FIRST_BATCHES_MAX: usize = 100_000;
 pub(crate) struct FirstBatches(HashSet<(Str, Uuid, i32, i64, i16)>);
 
 impl FirstBatches {
-    /// The error for a batch. `refusal` is that of a rule.
+    /// The error for a batch. `refusal` is that of a fault.
     fn judge(
         &mut self,
         (name, id): (&Str, Uuid),
@@ -50,19 +50,19 @@ impl FirstBatches {
     }
 }
 
-/// Plans any Produce request. `refusal` has the error of a rule, and its topics.
+/// Plans any Produce request.
 pub(super) fn plan(
     bytes: &Bytes,
     frame: &RequestFrame,
-    refusal: Option<(ErrorCode, Selection)>,
+    refusals: &Refusals,
     first_batches: &mut FirstBatches,
 ) -> Result<Plan, Unreadable> {
     let (mut request, mut refused) = (frame.request::<ProduceRequest>()?, Vec::new());
     for TopicProduceData { name, topic_id, partition_data, .. } in &mut request.topic_data {
-        let code = refusal.as_ref().filter(|it| it.1.has((name, *topic_id))).map(|it| it.0);
         let mut partition_responses = Vec::new();
         partition_data.retain(|partition| {
-            let code = first_batches.judge((name, *topic_id), partition, code);
+            let refusal = refusals.iter().find(|it| it.1.has((name, *topic_id), Some(partition.index)));
+            let code = first_batches.judge((name, *topic_id), partition, refusal.map(|it| it.0));
             partition_responses.extend(code.map(|code| failed(partition, code)));
             code.is_none()
         });
@@ -103,5 +103,7 @@ fn merge(response: &mut ProduceResponse, refused: Vec<TopicProduceResponse>) {
 }
 
 pub(super) fn names_any(frame: &RequestFrame, selection: &Selection) -> Result<bool, Unreadable> {
-    Ok(frame.request::<ProduceRequest>()?.topic_data.iter().any(|it| selection.has((&it.name, it.topic_id))))
+    Ok(frame.request::<ProduceRequest>()?.topic_data.iter().any(|topic| {
+        topic.partition_data.iter().any(|it| selection.has((&topic.name, topic.topic_id), Some(it.index)))
+    }))
 }
