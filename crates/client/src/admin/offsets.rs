@@ -148,7 +148,7 @@ impl Admin {
     /// others:
     ///
     /// - `OffsetOutOfRange`: the offset is after the high watermark.
-    /// - `Broker` with POLICY_VIOLATION: the topic is compacted and never deletes records.
+    /// - `Broker` with POLICY_VIOLATION: the topic is compacted and never deletes records, or is protected against deletion.
     pub async fn delete_records<N: Into<Arc<str>>>(
         &self,
         records: impl IntoIterator<Item = (N, i32, RecordsToDelete)>,

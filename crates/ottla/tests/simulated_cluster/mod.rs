@@ -3,6 +3,7 @@
 
 mod changes;
 mod configurations;
+mod deletion_protection;
 mod delivery;
 mod followers;
 mod http;

@@ -99,6 +99,6 @@ pub use partitioner::partition_for;
 pub use records::{Reach, WriteError};
 pub use refused::{Refused, RefusedFor, RefusedRecords, without_record};
 use settings::names;
-pub use topics::{PARTITIONS_MAX, Topic, Topics, TrimError, topic_bytes};
+pub use topics::{DeletionProtected, PARTITIONS_MAX, Topic, Topics, TrimError, topic_bytes};
 pub(crate) use waiting::WaitingRecords;
 pub use watch::{Advances, Watch, Watcher};

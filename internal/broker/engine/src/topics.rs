@@ -32,7 +32,14 @@ pub enum TrimError {
     Internal,
     #[error("records can be deleted only if the topic's cleanup.policy includes delete")]
     OnlyCompacted,
+    #[error(transparent)]
+    Protected(#[from] DeletionProtected),
 }
+
+/// The topic with this name has `deletion.protection.enable`.
+#[derive(Debug, Error)]
+#[error("topic '{0}' is protected against deletion: set its deletion.protection.enable to false first")]
+pub struct DeletionProtected(Arc<str>);
 
 pub struct Topic {
     pub id: TopicId,
@@ -52,20 +59,6 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// Checks that clients can delete its oldest records.
-    ///
-    /// # Errors
-    /// See [`TrimError`].
-    pub fn check_trimmable(&self) -> Result<(), TrimError> {
-        if self.is_internal {
-            Err(TrimError::Internal)
-        } else if self.settings.deletes_old_records {
-            Ok(())
-        } else {
-            Err(TrimError::OnlyCompacted)
-        }
-    }
-
     /// Opens a stored topic. `given` are its own settings.
     pub(crate) fn open(
         storage: &dyn Storage,
@@ -167,6 +160,25 @@ pub struct Topics {
 }
 
 impl Topics {
+    /// Checks that clients can delete the oldest records of a topic. The caller must have caught up with the other brokers,
+    /// because one of them may just have protected the topic.
+    pub fn check_trimmable(&self, topic: &Topic) -> Result<(), TrimError> {
+        if topic.is_internal {
+            Err(TrimError::Internal)
+        } else if topic.settings.deletes_old_records {
+            Ok(self.check_deletion_protection(topic)?)
+        } else {
+            Err(TrimError::OnlyCompacted)
+        }
+    }
+
+    /// The protection of an ordered topic or of its view covers both.
+    pub(crate) fn check_deletion_protection(&self, topic: &Topic) -> Result<(), DeletionProtected> {
+        let other = self.view_of(topic).or_else(|| self.viewed_by(topic)).map(|it| &**it);
+        let protected = [topic].into_iter().chain(other).find(|it| it.given.forbids_deletion());
+        protected.map_or(Ok(()), |it| Err(DeletionProtected(it.name.clone())))
+    }
+
     pub(crate) fn new(topics: impl IntoIterator<Item = Arc<Topic>>, built_in: Vec<Arc<Topic>>) -> Self {
         let mut all = Self {
             by_name: SortedMap::new(),

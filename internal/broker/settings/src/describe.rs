@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use ottla_lean::LeanSort;
 
 use crate::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, VALIDATION_SETTINGS, WAIT_FOR_QUEUES,
+    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, VALIDATION_SETTINGS, WAIT_FOR_QUEUES,
     broker::BrokerSettings,
     client_metrics::ClientMetricsSettings,
     error::Scope,
@@ -70,6 +70,7 @@ pub fn describe_topic_with<'a>(
         // Kafka 4.3 does not have these either.
         let is_newer = [
             DEAD_LETTERS_ENABLE,
+            DELETION_PROTECTION,
             SCHEDULE_KEEP_PARTITION,
             SCHEDULE_TARGET,
             WAIT_FOR_QUEUES,

@@ -67,7 +67,7 @@ pub use queues::{
     WAIT_FOR_QUEUES,
 };
 pub use start_rule::StartRule;
-pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::KAFKA_NAMES};
+pub use table::{BROKER, CLIENT_METRICS, DELETION_PROTECTION, GROUP, Setting, TOPIC, foreign::KAFKA_NAMES};
 pub use tiering::TIERING_ENABLE;
 pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};
 pub use validation::{SubjectStrategy, VALIDATION_SETTINGS, Validation};

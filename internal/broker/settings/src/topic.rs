@@ -6,7 +6,7 @@ use ottla_records::{Compression, Level, LogId, TimestampType};
 use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW, Tiering};
 
 use crate::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_QUEUES,
+    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_QUEUES,
     broker::BrokerSettings,
     change::{ENTRY_BYTES, Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
@@ -103,6 +103,10 @@ impl TopicSettings {
                 return Err(SettingError::FixedAtCreation { name });
             }
         }
+        // A tool that replaces all settings may not know this one.
+        if matches!(changes, SettingChanges::All(_)) && self.forbids_deletion() {
+            given.entry(DELETION_PROTECTION).or_insert_with(|| Value::Boolean(true));
+        }
         Self::checked(given)
     }
 
@@ -152,6 +156,10 @@ impl TopicSettings {
         self.is_on(SCHEDULE_KEEP_PARTITION)
     }
 
+    pub fn forbids_deletion(&self) -> bool {
+        self.is_on(DELETION_PROTECTION)
+    }
+
     fn is_on(&self, name: &str) -> bool {
         self.given(name) == Some(&Value::Boolean(true))
     }
@@ -172,6 +180,8 @@ impl TopicSettings {
         given.retain(|name, _| {
             !VALIDATION_SETTINGS.contains(name) && ![DEAD_LETTERS_ENABLE, SCHEDULE_TARGET].contains(name)
         });
+        // The topic's protection covers the view. A copy would remain when the topic's is turned off.
+        given.remove(DELETION_PROTECTION);
         given.insert(ORDER_TOPIC, Value::Text(topic.into()));
         given.insert("cleanup.policy", Value::List(vec!["delete".into()]));
         if !effective.deletes_old_records {

@@ -120,6 +120,7 @@ pub(crate) fn delete(error: &DeleteError) -> ErrorCode {
     match error {
         DeleteError::Unknown => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         DeleteError::Internal | DeleteError::View(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
+        DeleteError::Protected(_) => ErrorCode::POLICY_VIOLATION,
         DeleteError::SwitchedOff => ErrorCode::TOPIC_DELETION_DISABLED,
         DeleteError::Store(error) => store(error),
     }

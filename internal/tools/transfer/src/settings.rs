@@ -1,7 +1,7 @@
 //! Which settings a topic takes along.
 
 use ottla_engine::settings::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, TIERING_ENABLE, TOPIC, TopicSettings,
+    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, TIERING_ENABLE, TOPIC, TopicSettings,
     VALIDATION_SETTINGS, WAIT_FOR_QUEUES, topic_default,
 };
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
@@ -74,6 +74,7 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
             SCHEDULE_TARGET | SCHEDULE_KEEP_PARTITION => {
                 "Kafka does not have; it passes no record of this topic on"
             }
+            DELETION_PROTECTION => "Kafka does not have; only ACLs prevent a deletion there",
             WAIT_FOR_QUEUES => "Kafka does not have; its retention deletes unfinished jobs",
             name if VALIDATION_SETTINGS.contains(&name) => {
                 "Apache Kafka does not have; it validates no schemas"

@@ -7,7 +7,7 @@ use ottla_storage::{StateStoreError, log_deletion};
 use super::{AddPartitionsError, AlterError, Catalog};
 use crate::{
     PARTITIONS_MAX, Topic,
-    settings::{SCHEDULE_KEEP_PARTITION, SettingChanges, SettingError, TopicSettings, WAIT_FOR_QUEUES},
+    settings::{DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SettingChanges, SettingError, TopicSettings, WAIT_FOR_QUEUES},
     topics::partition_bytes,
 };
 
@@ -70,7 +70,7 @@ impl Catalog {
     ) -> Result<(), SettingError> {
         new.check_tiering(old, &self.env.settings(), self.env.storage.backup().is_some())?;
         // A broker of release 0.3 would ignore the newer settings, and could not start again with them.
-        for name in [WAIT_FOR_QUEUES, SCHEDULE_KEEP_PARTITION] {
+        for name in [WAIT_FOR_QUEUES, SCHEDULE_KEEP_PARTITION, DELETION_PROTECTION] {
             if let (None, Some(value)) = (old.given(name), new.given(name))
                 && self.env.ownership.is_in_touch()
                 && !self.env.ownership.are_all_upgraded()

@@ -60,6 +60,7 @@ impl Catalog {
             return Err(DeleteError::Internal);
         }
         let topic = topics.with_id(id).ok_or(DeleteError::Unknown)?;
+        topics.check_deletion_protection(topic)?;
         match topics.viewed_by(topic) {
             Some(ordered) => Err(DeleteError::View(ordered.name.to_string())),
             None => Ok(topic.clone()),

@@ -192,6 +192,10 @@ impl Controller {
     pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError> {
         let len = ids.len();
         let task = self.begin_change(async move |this| {
+            // Another broker may just have protected a topic, so a failure to read its changes must stop the deletion.
+            if let Err(error) = this.follow().await {
+                return (0..len).map(|_| Err(error.clone().into())).collect();
+            }
             let (outcomes, deleted) = this.catalog.delete_batch(&ids).await;
             if !deleted.is_empty() {
                 this.waiting.cancel_scheduled_records(&deleted).await;

@@ -16,7 +16,7 @@ mod topic;
 
 use std::iter;
 
-pub use self::{broker::BROKER, client_metrics::CLIENT_METRICS, group::GROUP, topic::TOPIC};
+pub use self::{broker::BROKER, client_metrics::CLIENT_METRICS, group::GROUP, topic::{DELETION_PROTECTION, TOPIC}};
 
 use crate::value::{Kind, Valid, Value};
 
@@ -160,6 +160,7 @@ mod tests {
             let others = [
                 "message.downconversion.",
                 "order.",
+                "deletion.protection.",
                 "errors.deadletterqueue.",
                 "schedule.",
                 "retention.wait.",

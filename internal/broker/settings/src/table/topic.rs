@@ -10,12 +10,15 @@ use crate::{
     value::{Kind, Valid},
 };
 
+/// Makes the broker refuse to delete a topic or its records on request.
+pub const DELETION_PROTECTION: &str = "deletion.protection.enable";
+
 const fn topic(name: &'static str, kind: Kind, default: &'static str) -> Setting {
     Setting::new(name, kind, Some(default)).dynamic()
 }
 
 /// The settings of topics, sorted by name: all those of Kafka 4.3.1, `message.downconversion.enable` of
-/// Kafka 3.9, and those of ordered topics, queues and schema validation.
+/// Kafka 3.9, and those of ordered topics, queues, schema validation and deletion protection.
 pub static TOPIC: &[Setting] = &[
     topic("cleanup.policy", Kind::List, "delete").valid(POLICIES).broker(&["log.cleanup.policy"]).doc(
         "How old records are removed. `delete`: retention deletes whole segments. `compact`: at least the \
@@ -55,6 +58,10 @@ pub static TOPIC: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .broker(&["log.cleaner.delete.retention.ms"])
         .doc("How long a compacted topic keeps a tombstone after its first cleaning, in milliseconds."),
+    topic(DELETION_PROTECTION, Kind::Boolean, "false").doc(
+        "Whether the broker [refuses requests](../run/security.md#protect-a-topic) to delete the topic or its records. \
+         Retention and compaction go on.",
+    ),
     topic(DEAD_LETTERS_ENABLE, Kind::Boolean, "false").doc("Whether share groups may send their [dead letters](../use/queues.md#dead-letters) to this topic."),
     topic("file.delete.delay.ms", Kind::Long, "60000")
         .valid(Valid::AtLeast(0))

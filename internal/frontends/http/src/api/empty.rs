@@ -12,12 +12,13 @@ use crate::{
 };
 
 pub(crate) async fn topic(request: Request) -> Answer {
+    request.broker().controller().catch_up().await?;
     let topic = find(&request, Operation::Delete, &request.names[0])?;
     // An ignored `{"partition": 0}` would do harm.
     if !request.body.is_empty() {
         return Err(Error::invalid("this request takes no body: it empties all partitions"));
     }
-    topic.check_trimmable()?;
+    request.broker().topics().check_trimmable(&topic)?;
     let advise = |error: Error| {
         let command = format!("ottla topic delete-records {} --before end", topic.name);
         Error::new(

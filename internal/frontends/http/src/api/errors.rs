@@ -32,6 +32,7 @@ statuses! {
     }
     DeleteError {
         DeleteError::Unknown => NOT_FOUND,
+        DeleteError::Protected(_) => CONFLICT,
         DeleteError::Store(_) => SERVICE_UNAVAILABLE,
         _ => BAD_REQUEST,
     }
@@ -63,6 +64,7 @@ statuses! {
     }
     TrimError {
         TrimError::Internal | TrimError::OnlyCompacted => BAD_REQUEST,
+        TrimError::Protected(_) => CONFLICT,
     }
     OperatorError {
         OperatorError::Invalid(_) => BAD_REQUEST,

@@ -1,7 +1,7 @@
 //! DeleteRecords (21), versions 0 to 2: deletes the oldest records of partitions (KIP-107).
 
 use ottla_engine::{
-    Topic, TrimError,
+    Topic, Topics, TrimError,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -30,6 +30,8 @@ pub(crate) fn handle(context: &Context, call: Call, request: DeleteRecordsReques
 }
 
 async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> Result<Frame, EncodeError> {
+    // Another broker may just have protected a topic. Clients try again after this error.
+    let caught_up = context.broker().controller().catch_up().await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER);
     let topics = context.broker().topics();
     let times = count(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
@@ -39,12 +41,13 @@ async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> 
     for asked in &request.topics {
         let topic = context
             .check(Operation::Delete, ResourceKind::Topic, &asked.name)
+            .and(caught_up)
             .and_then(|()| topics.named(&asked.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         for partition in &asked.partitions {
             let is_repeated = times.get(&(&*asked.name, partition.partition_index)).is_some_and(|it| *it > 1);
             begun.push(match topic {
                 Ok(_) if is_repeated => Err(ErrorCode::INVALID_REQUEST),
-                Ok(topic) => begin(&context, topic, partition),
+                Ok(topic) => begin(&context, &topics, topic, partition),
                 Err(error) => Err(error),
             });
         }
@@ -81,13 +84,14 @@ async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> 
 /// Checks what a client wants to delete, and begins to delete it.
 fn begin(
     context: &Context,
+    topics: &Topics,
     topic: &Topic,
     asked: &DeleteRecordsPartition,
 ) -> Result<BoxFuture<Result<Offset, AppendError>>, ErrorCode> {
     let log = topic.partition(asked.partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    topic.check_trimmable().map_err(|error| match error {
+    topics.check_trimmable(topic).map_err(|error| match error {
         TrimError::Internal => ErrorCode::INVALID_TOPIC_EXCEPTION,
-        TrimError::OnlyCompacted => ErrorCode::POLICY_VIOLATION,
+        TrimError::OnlyCompacted | TrimError::Protected(_) => ErrorCode::POLICY_VIOLATION,
     })?;
     let broker = context.broker();
     if context.stands_in(log) {

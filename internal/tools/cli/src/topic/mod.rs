@@ -264,10 +264,18 @@ async fn delete_records(admin: &Admin, flags: DeleteRecords, context: &Context) 
     }
     flags.consent.ask(&format!("Delete up to {count} records of topic {}?", flags.topic))?;
     let deleted = admin.delete_records(cuts).await?.into_iter();
-    let rows =
-        deleted.filter_map(|(topic, number, it)| Some(row![topic, number, context.check(it)?.low_watermark]));
+    // The response has no message.
+    let explained = |error: ottla_client::Error| match error.code_name() {
+        Some("POLICY_VIOLATION") => Failure::from(error)
+            .hint("The topic has deletion.protection.enable=true, or its cleanup.policy lacks delete."),
+        _ => error.into(),
+    };
+    let rows = Vec::from_iter(deleted.filter_map(|(topic, number, it)| {
+        Some(row![topic, number, context.check(it.map_err(explained))?.low_watermark])
+    }));
+    let has_deleted = !rows.is_empty();
     let table = Table::of(&["topic", "partition", "start"], rows);
-    if let Ok(Some(view)) = lookup::view(admin, &flags.topic).await {
+    if has_deleted && let Ok(Some(view)) = lookup::view(admin, &flags.topic).await {
         terminal::note(&format!(
             "The view {view} still has these records. Delete them there too, if they must be gone."
         ));

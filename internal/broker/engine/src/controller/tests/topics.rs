@@ -6,7 +6,7 @@ use ottla_storage_memory::MemoryStorage;
 use tokio::time::timeout;
 
 use super::{broker, request, restart};
-use crate::{Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest, topics::fresh_id};
+use crate::{Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest, settings::{DELETION_PROTECTION, SettingChanges}, topics::fresh_id};
 
 fn names(broker: &Broker) -> Vec<Arc<str>> {
     broker.topics().all().map(|topic| topic.name.clone()).collect()
@@ -126,4 +126,33 @@ async fn a_deleted_topic_stays_deleted_after_a_restart() {
     let next = restart(&first, &[]).await;
     assert_eq!(names(&next), ["b".into()]);
     assert_eq!(next.cluster_id(), first.cluster_id());
+}
+
+#[tokio::test]
+async fn protection_covers_a_topic_and_its_view_until_it_is_turned_off() {
+    let protection = |is_on: bool| (DELETION_PROTECTION.to_owned(), Some(is_on.to_string()));
+    let first = broker(&[]).await;
+    let settings = vec![protection(true), ("order.view".into(), Some("view".into()))];
+    let id = first.controller().create(TopicRequest { settings, ..request("a", 2) }).await.unwrap().id;
+    let broker = restart(&first, &[]).await;
+    for (changed, settings, protector) in [
+        ("a", vec![], Some("a")),
+        ("a", vec![protection(false)], None),
+        ("view", vec![protection(true)], Some("view")),
+        ("view", vec![protection(false)], None),
+    ] {
+        broker.controller().alter_topic(changed, SettingChanges::All(settings), false).await.unwrap();
+        let expected = protector.map(|name| {
+            format!("topic '{name}' is protected against deletion: set its {DELETION_PROTECTION} to false first")
+        });
+        let topics = broker.topics();
+        for topic in ["a", "view"].map(|name| topics.named(name).unwrap()) {
+            assert_eq!(topics.check_trimmable(topic).err().map(|it| it.to_string()), expected);
+            if let Some(expected) = &expected {
+                assert_eq!(broker.controller().delete(topic.id).await.unwrap_err().to_string(), *expected);
+            }
+        }
+    }
+    broker.controller().delete(id).await.unwrap();
+    assert_eq!(names(&broker), []);
 }
