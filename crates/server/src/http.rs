@@ -107,7 +107,10 @@ pub(crate) fn start(
     let affordable = (files / 32).max(if files > 16_384 { 1024 } else { 0 });
     let connections_max = affordable.min(config.settings.memory.http_connections).max(8);
     http.files = connections_max * (bound.len() + usize::from(is_late));
-    let config = HttpConfig { access, bootstrap: bootstrap(config, listeners), tls, connections_max };
+    let mut tokens = Vec::from_iter(listeners.iter().filter_map(|(_, it)| it.security.tokens.clone()));
+    // A listener can have several addresses.
+    tokens.dedup_by(|a, b| Arc::ptr_eq(a, b));
+    let config = HttpConfig { access, tokens, bootstrap: bootstrap(config, listeners), tls, connections_max };
     let server = HttpServer::start(bound, config).map_err(Error::System)?;
     if is_late {
         server.listen_later(Box::pin(bind_when_present(main, conditions.clone())));

@@ -206,3 +206,5 @@ async fn run(
 mod old_programs;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod token_tests;

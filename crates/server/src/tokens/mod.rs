@@ -1,4 +1,4 @@
-//! Checks the tokens of clients that authenticate with OAUTHBEARER.
+//! Checks the tokens of clients that authenticate with OAUTHBEARER, or over HTTP.
 //!
 //! | module | contents |
 //! |---|---|
@@ -201,6 +201,14 @@ impl TokenCheck for Tokens {
             let _ = self.unknown_key.try_send(());
         }
         checked.inspect_err(|why| tracing::debug!("refused a token: {why}")).ok()
+    }
+
+    fn refusal(&self, token: &str) -> Option<String> {
+        let keys = self.keys.read().clone();
+        if *keys == Keys::default() {
+            return Some("the broker has no keys of the identity provider".into());
+        }
+        rules::check(token, &keys, &self.rules, self.clock.wall().0).err().map(|why| why.to_string())
     }
 }
 

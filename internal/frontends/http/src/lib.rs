@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `server`, `connection`, `long_poll`, `peer` | the thread, its listener and its connections |
 //! | `service` | the way of a request: health, admission, endpoint or file |
-//! | `guard`, `login`, `sessions` | the checks of host, origin and password; the sessions of the console |
+//! | `guard`, `login`, `sessions` | the checks of host, origin, password and token; the sessions of the console |
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `body`, `memory` | read a body, and take memory from the budget |

@@ -210,7 +210,7 @@ impl Error {
     }
 
     pub(crate) fn revoked() -> Self {
-        Self::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected")
+        Self::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected, or its login has expired")
     }
 
     pub(crate) fn not_found(message: impl Display) -> Self {

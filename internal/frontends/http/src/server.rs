@@ -13,7 +13,7 @@ use std::{
 
 use ottla_engine::{Broker, groups::Groups};
 use ottla_lean::task::spawn_local;
-use ottla_network::{ConnectionLimits, Passwords};
+use ottla_network::{ConnectionLimits, Passwords, TokenCheck};
 use ottla_storage::PeerService;
 use tokio::{
     runtime::{Builder, Runtime},
@@ -40,6 +40,8 @@ const THREADS_END_MAX: Duration = Duration::from_secs(1);
 
 pub struct HttpConfig {
     pub access: Access,
+    /// The checks of the Kafka listeners with OAUTHBEARER. The first that accepts a token names its user.
+    pub tokens: Vec<Arc<dyn TokenCheck>>,
     pub bootstrap: Bootstrap,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,
@@ -129,7 +131,7 @@ async fn run(
 ) -> Option<impl Future<Output = ()>> {
     let services =
         RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));
-    let service = Rc::new(Service { access: config.access, bootstrap: config.bootstrap, services });
+    let service = Rc::new(Service { access: config.access, tokens: config.tokens, bootstrap: config.bootstrap, services });
     let shared = service.clone();
     let answering: Answering = Rc::new(move |request, peer| {
         let service = shared.clone();

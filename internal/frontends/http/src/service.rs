@@ -1,6 +1,6 @@
 //! Routes a request: the health paths, admission, the files of the console, authentication, and then an endpoint.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode, body::Incoming, http::request::Parts};
@@ -8,6 +8,7 @@ use ottla_engine::{
     registry::Call,
     rules::{Operation, ResourceKind},
 };
+use ottla_network::TokenCheck;
 use ottla_storage::Shard;
 use tokio::time::timeout;
 
@@ -44,6 +45,7 @@ const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Answers requests.
 pub(crate) struct Service {
     pub(crate) access: Access,
+    pub(crate) tokens: Vec<Arc<dyn TokenCheck>>,
     pub(crate) bootstrap: Bootstrap,
     /// The running broker, or why there is none.
     pub(crate) services: RefCell<Result<Rc<Services>, &'static str>>,
@@ -103,7 +105,7 @@ impl Service {
                 _ => Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "this path takes POST, DELETE")),
             };
         }
-        let user = if needs_user { Some(login::user(&services, head, peer).await?) } else { None };
+        let user = if needs_user { Some(login::user(&services, &self.tokens, head, peer).await?) } else { None };
         peer.is_admitted.set(true);
         let name = user.as_ref().map(|user| user.name.clone());
         let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);

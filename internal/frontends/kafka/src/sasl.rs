@@ -7,7 +7,7 @@ use ottla_engine::{
     metrics::Connection,
     rules::{ClientFirst, Exchange, Mechanism, PlainMessage, ScramError},
 };
-use ottla_network::Attempt;
+use ottla_network::{Attempt, TokenCheck, TokenUser};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SaslMechanism {
@@ -35,20 +35,6 @@ impl SaslMechanism {
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
-}
-
-/// A user whose token was valid.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct TokenUser {
-    pub name: String,
-    /// How long the token is valid.
-    pub expires_in: Duration,
-}
-
-/// Checks tokens of identity providers.
-pub trait TokenCheck: fmt::Debug + Send + Sync {
-    /// The user of a valid token. `None` if the token is invalid.
-    fn check(&self, token: &str) -> Option<TokenUser>;
 }
 
 /// An exchange of messages in one mechanism.

@@ -18,11 +18,11 @@ use ottla_engine::{
     metrics::{ClientNames, Connection},
     rules::{ANONYMOUS, Client},
 };
-use ottla_network::{Attempt, Probation};
+use ottla_network::{TokenCheck, Attempt, Probation};
 use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::time::Instant;
 
-use crate::sasl::{Dialogue, SaslMechanism, Step, TokenCheck};
+use crate::sasl::{Dialogue, SaslMechanism, Step};
 
 /// The maximum number of requests before the client has authenticated. Clients need five.
 const REQUESTS_MAX: u8 = 16;

@@ -10,6 +10,7 @@
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
 //! | `spool` | keeps frames that arrive slowly in a file instead |
 //! | `probation`, `passwords` | limit what clients cost before they have authenticated |
+//! | `tokens` | the check of signed tokens |
 //! | `when_woken` | waits cheaply for rare events |
 //! | [`runtime`] | runs the tasks of the other threads |
 //!
@@ -31,6 +32,7 @@ mod stream;
 mod thread;
 mod threads;
 mod tls;
+mod tokens;
 mod when_woken;
 
 pub use accept::{Accepted, Incoming, Listener};
@@ -48,4 +50,5 @@ pub use stream::{Reader, Stream, Writer};
 pub use thread::NetworkThread;
 pub use threads::{Network, NetworkConfig, Server, Threads};
 pub use tls::{HandshakeError, Tls};
+pub use tokens::{TokenCheck, TokenUser};
 pub use when_woken::when_woken;

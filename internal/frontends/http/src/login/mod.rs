@@ -1,5 +1,5 @@
-//! Authenticates the users of the broker. Programs send a password with each request (HTTP Basic). The console signs in once,
-//! and then sends the cookie of its session.
+//! Authenticates the users of the broker. Programs send a password (Basic) or a signed token (Bearer) with each request. The
+//! console signs in once, and then sends the cookie of its session.
 
 mod cookie;
 #[cfg(feature = "fuzzing")]
@@ -19,10 +19,10 @@ use hyper::{
     http::request::Parts,
 };
 use ottla_engine::{Broker, metrics::Listed};
-use ottla_network::Login;
+use ottla_network::{Attempt, Login, TokenCheck, TokenUser};
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     guard::header,
@@ -39,6 +39,8 @@ pub(crate) const SESSION_PATH: &str = "/api/v1/session";
 const CONSOLE_HEADER: &str = "ottla-console";
 /// How often a stream checks that its session goes on.
 const SESSION_CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// The longest time that a request with a token lasts. A token may name an expiry that no timer can hold.
+const TOKEN_REQUEST_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The authenticated user of a request.
 pub(crate) struct User {
@@ -47,6 +49,7 @@ pub(crate) struct User {
     /// Lets the broker end the request when it removes or disconnects the user.
     listed: Listed,
     session: Option<Weak<Session>>,
+    token_expiry: Option<Instant>,
 }
 
 impl User {
@@ -54,26 +57,27 @@ impl User {
         self.session.is_some()
     }
 
-    /// Whether the user was removed or disconnected since the request began, or its session has ended.
+    /// Whether the user was removed or disconnected since the request began, or its session or token has ended.
     pub(crate) fn is_revoked(&self) -> bool {
         let has_ended =
             |session: &Weak<Session>| !session.upgrade().is_some_and(|it| is_valid(&self.broker, &it));
-        self.listed.is_revoked() || self.session.as_ref().is_some_and(has_ended)
+        self.listed.is_revoked() || self.session.as_ref().is_some_and(has_ended) || self.token_expiry.is_some_and(|it| it <= Instant::now())
     }
 
     /// Completes when the request [is revoked](Self::is_revoked).
     pub(crate) async fn revoked(self) {
         while !self.is_revoked() {
+            let next_check = self.token_expiry.unwrap_or_else(|| Instant::now() + SESSION_CHECK_PAUSE);
             tokio::select! {
                 () = self.listed.close.notified() => {}
-                () = sleep(SESSION_CHECK_PAUSE), if self.has_session() => {}
+                () = sleep_until(next_check), if self.has_session() || self.token_expiry.is_some() => {}
             }
         }
     }
 }
 
 /// The user of the request's session, or else the one in its `Authorization` header.
-pub(crate) async fn user(services: &Services, head: &Parts, peer: &Peer) -> Result<User, Error> {
+pub(crate) async fn user(services: &Services, checks: &[Arc<dyn TokenCheck>], head: &Parts, peer: &Peer) -> Result<User, Error> {
     let broker = services.broker().clone();
     let listed = list(&broker, peer);
     for session in cookie::tokens(head).filter_map(|token| services.sessions.get(token)) {
@@ -84,15 +88,23 @@ pub(crate) async fn user(services: &Services, head: &Parts, peer: &Peer) -> Resu
                 broker,
                 listed,
                 session: Some(Rc::downgrade(&session)),
+                token_expiry: None,
             });
         }
     }
+    if let Some(token) = bearer_token(head) {
+        let TokenUser { name, expires_in } = check_token(services, checks, token, peer).await?;
+        listed.claim(&name);
+        let token_expiry = Some(Instant::now() + expires_in.min(TOKEN_REQUEST_MAX));
+        return Ok(User { name, broker, listed, session: None, token_expiry });
+    }
+    let or_token = if checks.is_empty() { "" } else { ", or a bearer token" };
     let (name, password) = header(&head.headers, "authorization")
         .and_then(parse_basic)
-        .ok_or_else(|| refused("this needs the name and password of a user of the broker"))?;
+        .ok_or_else(|| refused(&format!("this needs the name and password of a user of the broker{or_token}")))?;
     listed.claim(&name);
     check_password(services, &name, &password, peer).await?;
-    Ok(User { name, broker, listed, session: None })
+    Ok(User { name, broker, listed, session: None, token_expiry: None })
 }
 
 /// Starts a session, which replaces the browser's earlier one.
@@ -123,7 +135,8 @@ pub(crate) fn sign_out(services: &Services, head: &Parts, peer: &Peer) -> Answer
     Ok(Reply::json(&json!({})).with_header(SET_COOKIE, cookie::set(head, peer.has_tls.get(), None)?))
 }
 
-/// Makes status 401 ask for a password. The console and its downloads get no challenge: the browser would open its own dialog.
+/// Makes status 401 ask for a password, or for another token. The console and its downloads get no challenge:
+/// the browser would open its own dialog.
 pub(crate) fn challenge(head: &Parts, refusal: Reply) -> Reply {
     let is_console = head.headers.contains_key(CONSOLE_HEADER)
         || head.uri.path() == SESSION_PATH
@@ -131,8 +144,11 @@ pub(crate) fn challenge(head: &Parts, refusal: Reply) -> Reply {
     if refusal.status != StatusCode::UNAUTHORIZED || is_console {
         return refusal;
     }
-    let basic = HeaderValue::from_static(r#"Basic realm="Ottla", charset="UTF-8""#);
-    refusal.with_header(WWW_AUTHENTICATE, basic)
+    let challenge = match bearer_token(head) {
+        Some(_) => r#"Bearer realm="Ottla", error="invalid_token""#,
+        None => r#"Basic realm="Ottla", charset="UTF-8""#,
+    };
+    refusal.with_header(WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
 }
 
 fn list(broker: &Broker, peer: &Peer) -> Listed {
@@ -147,30 +163,75 @@ fn is_valid(broker: &Broker, session: &Session) -> bool {
 /// A password that has already succeeded on this connection needs no turn, so the failures of other clients behind the same
 /// proxy do not delay it.
 async fn check_password(services: &Services, user: &str, password: &str, peer: &Peer) -> Result<(), Error> {
-    let broker = services.broker();
     let hash = Some(services.passwords.hash(user, password.as_bytes()));
     if peer.proven.get() == hash {
         return Ok(());
     }
-    let address = SocketAddr::new(peer.address.ip().to_canonical(), peer.address.port());
-    let delay = broker.settings().failed_authentication_delay;
-    let attempt = services.passwords.attempt(address, Login::Request, delay).await;
+    let attempt = begin_attempt(services, peer).await;
     let is_correct = attempt.check(user, password.as_bytes()).await;
     peer.proven.set(hash.filter(|_| is_correct));
     if !is_correct {
-        // No condition: the end of the attempt raises it. This line names the protocol.
-        broker.notices().failed("authentication over HTTP", &format_args!("the client is {address}"));
+        return Err(fail(services, attempt, peer, "the user or the password is wrong").await);
     }
-    attempt.end(is_correct).await;
-    if is_correct { Ok(()) } else { Err(refused("the user or the password is wrong")) }
+    attempt.end(true).await;
+    Ok(())
+}
+
+/// Nobody can guess a signature, so a valid token needs no turn. Expired tokens from the same address then do not delay it.
+async fn check_token(
+    services: &Services,
+    checks: &[Arc<dyn TokenCheck>],
+    token: &str,
+    peer: &Peer,
+) -> Result<TokenUser, Error> {
+    if checks.is_empty() {
+        return Err(refused("this broker takes no tokens, because no listener has OAUTHBEARER"));
+    }
+    let check = || checks.iter().find_map(|it| it.check(token));
+    if let Some(user) = check() {
+        return Ok(user);
+    }
+    let attempt = begin_attempt(services, peer).await;
+    let mut reasons = Vec::from_iter(checks.iter().filter_map(|it| it.refusal(token)));
+    reasons.dedup();
+    let why = format!("the token is refused: {}", reasons.join("; for another listener, "));
+    let error = fail(services, attempt, peer, &why).await;
+    // The provider's new key may have arrived during the delay, and serializers do not repeat a request after status 401.
+    check().ok_or(error)
+}
+
+async fn begin_attempt<'a>(services: &'a Services, peer: &Peer) -> Attempt<'a> {
+    let delay = services.broker().settings().failed_authentication_delay;
+    services.passwords.attempt(address(peer), Login::Request, delay).await
+}
+
+/// Records a failed login, and returns after its delay.
+async fn fail(services: &Services, attempt: Attempt<'_>, peer: &Peer, why: &str) -> Error {
+    let (broker, address) = (services.broker(), address(peer));
+    // No condition: the end of the attempt raises it. This line names the protocol.
+    broker.notices().failed("authentication over HTTP", &format_args!("the client is {address}, and {why}"));
+    attempt.end(false).await;
+    refused(why)
+}
+
+fn address(peer: &Peer) -> SocketAddr {
+    SocketAddr::new(peer.address.ip().to_canonical(), peer.address.port())
 }
 
 fn refused(why: &str) -> Error {
     Error::new(StatusCode::UNAUTHORIZED, why)
 }
 
+/// The rest of an `Authorization` header with this scheme.
+fn credentials<'a>(header: &'a str, scheme: &str) -> Option<&'a str> {
+    header.split_once(' ').filter(|(given, _)| given.eq_ignore_ascii_case(scheme)).map(|(_, rest)| rest.trim())
+}
+
+fn bearer_token(head: &Parts) -> Option<&str> {
+    credentials(header(&head.headers, "authorization")?, "bearer")
+}
+
 fn parse_basic(header: &str) -> Option<(String, String)> {
-    let (_, encoded) = header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
-    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    let decoded = String::from_utf8(STANDARD.decode(credentials(header, "basic")?).ok()?).ok()?;
     decoded.split_once(':').map(|(user, password)| (user.into(), password.into()))
 }

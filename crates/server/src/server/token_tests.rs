@@ -1,0 +1,73 @@
+//! Tests of signed tokens over HTTP.
+
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
+
+use ottla_storage::{Clock, SystemClock};
+use serde_json::json;
+
+use super::Server;
+use crate::tokens::{ADDRESS, issuer::Issuer};
+
+/// Returns the whole response.
+fn call(server: &Server, token: &str, request: &str, body: &str) -> String {
+    let (mut stream, mut response) = (TcpStream::connect(server.http_address().unwrap()).unwrap(), String::new());
+    stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+    let request = format!(
+        "{request} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nauthorization: bearer {token}\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).unwrap();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+fn http_and_the_registry_accept_the_tokens_of_each_listener() {
+    let dir = tempfile::tempdir().unwrap();
+    let [one, other, forger] = ["a", "b", "a"].map(Issuer::new);
+    let mut builder = Server::builder()
+        .data(dir.path().join("data"))
+        .listen("A://127.0.0.1:0")
+        .listen("B://127.0.0.1:0")
+        .http("127.0.0.1:0")
+        .set("listener.security.protocol.map", "A:SASL_PLAINTEXT,B:SASL_PLAINTEXT")
+        .set("sasl.enabled.mechanisms", "OAUTHBEARER")
+        .set("sasl.oauthbearer.clock.skew.seconds", 0)
+        .set("super.users", "User:admin");
+    for (name, issuer) in [("a", &one), ("b", &other)] {
+        let path = dir.path().join(name);
+        fs::write(&path, issuer.document()).unwrap();
+        builder = builder.set(&format!("listener.name.{name}.{ADDRESS}"), format!("file://{}", path.display()));
+    }
+    let server = builder.start_blocking().unwrap();
+    let token = |issuer: &Issuer, user: &str, expiry: f64| issuer.token(&json!({"sub": user, "iat": 1, "exp": expiry}));
+    let (admin, guest) = (token(&one, "admin", 1e300), token(&other, "guest", 1e12));
+    let create = ("POST /api/v1/topics", r#"{"name": "t"}"#);
+    let register = ("POST /registry/subjects/t-value/versions", r#"{"schema": "\"int\""}"#);
+    let (topics, subjects) = (("GET /api/v1/topics", ""), ("GET /registry/subjects", ""));
+    for (token, (request, body), status, part) in [
+        (&guest, create, "403", ""),
+        (&guest, register, "403", ""),
+        (&admin, create, "201", ""),
+        (&admin, register, "200", r#""id":1"#),
+        (&guest, subjects, "200", "[]"),
+        (&token(&other, "admin", 2.0), topics, "401", "it has expired"),
+        (&token(&forger, "admin", 1e12), subjects, "401", "no key fits its signature"),
+        (&one.token(&json!({"sub": "admin", "iat": 1, "exp": 1e12, "aud": "x"})), topics, "401", "audience"),
+        (&"nonsense".into(), topics, "401", "www-authenticate: Bearer"),
+    ] {
+        let response = call(&server, token, request, body);
+        assert!(&response[9..12] == status && response.contains(part) && !response.contains(token), "{response}");
+    }
+
+    // Only the expiry can end this stream. On a busy machine, it may come before the request.
+    let soon = SystemClock::new().wall().0 as f64 / 1000.0 + 0.5;
+    let response = call(&server, &token(&one, "admin", soon), "GET /api/v1/topics/t/records?follow=true", "");
+    assert!(["200", "401"].contains(&&response[9..12]), "{response}");
+}
