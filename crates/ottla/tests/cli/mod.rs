@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
 
+mod apply;
 mod conditions;
 mod doctor;
 mod files;
@@ -20,4 +21,5 @@ mod schedules;
 mod schema_import;
 mod share;
 pub(crate) mod shell;
+mod spool;
 mod transcript;

@@ -84,6 +84,7 @@ pub struct Splitter {
     utf16: Option<Unit>,
     expects_mark: bool,
     strips_return: bool,
+    divides_long_lines: bool,
     is_all_read: bool,
     has_ended: bool,
 }
@@ -102,6 +103,11 @@ impl Splitter {
             strips_return: !is_exact && delimiter.is_none(),
             ..Self::whole(bytes_max)
         }
+    }
+
+    /// Like [`Splitter::lines`], but never fails: it converts no encoding, and makes several pieces of a long line.
+    pub fn any_lines(delimiter: Option<&Separator>, is_exact: bool, bytes_max: usize) -> Self {
+        Self { expects_mark: false, divides_long_lines: true, ..Self::lines(delimiter, is_exact, bytes_max) }
     }
 
     /// Reads once.
@@ -128,6 +134,9 @@ impl Splitter {
         let found = self.find_delimiter();
         let (length, with_delimiter) = found.unwrap_or((self.filled, self.filled));
         if length / if self.utf16.is_some() { 2 } else { 1 } > self.bytes_max {
+            if self.divides_long_lines {
+                return Ok(self.divide(found.is_some() || self.is_all_read));
+            }
             return Err(
                 Failure::usage(format!("longer than {} bytes", self.bytes_max)).hint(super::LARGER_RECORDS)
             );
@@ -149,6 +158,15 @@ impl Splitter {
             piece.truncate(piece.len() - 1);
         }
         Ok(Next::Piece(piece))
+    }
+
+    /// Takes the start of a long line, and keeps its delimiter and its characters of UTF-8 whole.
+    fn divide(&mut self, is_complete: bool) -> Next {
+        if !is_complete && self.searched <= self.bytes_max {
+            return Next::NeedsInput;
+        }
+        let end = (1..=self.bytes_max).rev().take(4).find(|at| self.buffer[*at] & 0xc0 != 0x80);
+        Next::Piece(self.take(end.unwrap_or(self.bytes_max)))
     }
 
     fn take(&mut self, count: usize) -> Bytes {

@@ -1,5 +1,5 @@
 //! `ottla produce`: `input` splits the input, `parser` makes a record of each piece, and `sender` sends and counts.
-//! `mistakes` warns of input that is not lines of text, and `encode` applies schemas.
+//! `mistakes` warns of input that is not lines of text, and `encode` applies schemas. `spool` keeps lines on the disk.
 
 mod encode;
 #[cfg(feature = "fuzzing")]
@@ -8,6 +8,7 @@ mod input;
 mod mistakes;
 mod parser;
 mod sender;
+mod spool;
 
 use std::{
     fmt::Display,
@@ -94,6 +95,14 @@ pub struct Flags {
     /// Write all records or none, in one transaction. Fences other producers with this id
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     transactional_id: Option<String>,
+    /// Never make the input wait: keep unsent lines in this directory, also across restarts
+    #[arg(long, value_name = "DIR", conflicts_with_all = [
+        "files", "json", "key_separator", "header_separator", "null", "gunzip", "schemas", "acks", "transactional_id",
+    ])]
+    spool: Option<PathBuf>,
+    /// Drop new lines while the spool has this size [default: 1GiB]
+    #[arg(long, value_name = "SIZE", requires = "spool", value_parser = spool::size)]
+    spool_size: Option<u64>,
     /// Print no report unless something fails
     #[arg(long, short)]
     quiet: bool,
@@ -102,6 +111,9 @@ pub struct Flags {
 /// Sends the input up to its end or the first failure, and reports the outcomes.
 #[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
+    if let Some(directory) = &flags.spool {
+        return spool::run(directory, &flags, context).await;
+    }
     // A mistyped name must not leave half of the files sent.
     for path in flags.files.iter().filter(|path| *path != input::STANDARD) {
         path.metadata().map_err(|error| unreadable(path, error))?;

@@ -15,7 +15,7 @@ use crate::{
 pub struct Parser<'a> {
     flags: &'a Flags,
     /// The parts that the flags give every record.
-    fixed: Record,
+    pub fixed: Record,
     key_separator: Option<Finder<'a>>,
     header_separator: Option<Finder<'a>>,
     partition_count: Option<i32>,

@@ -1,0 +1,314 @@
+//! `ottla produce --spool`: a thread appends the input to a `backlog`, and the main thread sends it to the `destination`.
+//! `folder` and `frame` define the files.
+//!
+//! After the start, no failure ends the command, because the program before the pipe would die of SIGPIPE.
+
+mod backlog;
+mod destination;
+mod folder;
+mod frame;
+mod warning;
+
+use std::{
+    cell::Cell,
+    fs::File,
+    io::{self, ErrorKind},
+    mem,
+    os::unix::fs::{FileTypeExt, MetadataExt},
+    path::{Path, PathBuf},
+    pin::pin,
+    sync::Arc,
+    thread,
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+
+use ottla_client::producer::partitioner::KeyHash;
+use rustix::process::Signal;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::{Notify, oneshot},
+    time::{sleep, timeout},
+};
+
+use self::{
+    backlog::Backlog,
+    destination::{Destination, Layout},
+    frame::Line,
+    warning::Warning,
+};
+use super::{
+    Flags,
+    input::{self, Next, Splitter},
+    parser::Parser,
+};
+use crate::{
+    context::Context,
+    failure::{Failure, Result},
+    interrupt::Interrupt,
+    table::{Table, row},
+    terminal, units,
+};
+
+const SIZE_DEFAULT: u64 = 1 << 30;
+/// How long to send after the end of the input. With `ANSWER_TIME`, this is less than the 10 s of `docker stop`.
+const END_TIME: Duration = Duration::from_secs(5);
+/// How much longer to wait for a pending batch, which the next start would repeat.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// How long the program before the pipe may log after a signal. systemd waits as long by default.
+const SHUTDOWN_TIME: Duration = Duration::from_secs(90);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Lets lines accumulate between two batches.
+const LINGER: Duration = Duration::from_millis(10);
+const WRITE_BYTES: usize = 64 << 10;
+
+/// Parses `--spool-size`.
+pub fn size(text: &str) -> Result<u64, String> {
+    let bytes = units::plain("bytes", text)?.parse().ok();
+    bytes.filter(|it| *it >= 1 << 20).ok_or_else(|| "must be at least 1MiB".into())
+}
+
+/// Sends the lines that earlier commands have left in the directory, and then the standard input.
+pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
+    let standard = Path::new(input::STANDARD);
+    let file = input::open(standard).map_err(|error| super::unreadable(standard, error))?;
+    // The pipe bridges stalls of the disk. Linux allows this size to all users by default.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::pipe::fcntl_setpipe_size(&file, 1 << 20);
+    let interrupt = Interrupt::listen()?;
+    // The handlers outlive their streams, so these signals no longer end the process.
+    for ignored in [Signal::HUP, Signal::XFSZ] {
+        drop(signal(SignalKind::from_raw(ignored.as_raw())));
+    }
+    terminal::take_over_progress();
+
+    let spool = topic_directory(directory, &flags.topic)?;
+    let own = Backlog::create(&spool, flags.spool_size.unwrap_or(SIZE_DEFAULT))
+        .map_err(|error| Failure::usage(format!("cannot use the spool {}: {error}", directory.display())))?;
+    let layout = Layout {
+        fixed: Parser::new(flags, None, Vec::new()).fixed,
+        compression: flags.compression.clone(),
+        request_bytes_max: super::record_bytes_max(context),
+        seed: seed(&spool),
+    };
+    let command = Spooler {
+        spool,
+        own: Arc::new(own),
+        arrived: Arc::default(),
+        stage: Cell::new(Stage::Reading),
+        is_pending: Cell::new(false),
+    };
+    let splitter = Splitter::any_lines(flags.delimiter.as_ref(), flags.exact, layout.line_bytes_max());
+    let mut destination = Destination::new(context, layout, &command.own, &command.is_pending)
+        .inspect_err(|_| drop(command.own.close()))?;
+
+    let (own, arrived, signals) = (command.own.clone(), command.arrived.clone(), interrupt.clone());
+    let (report_end, end) = oneshot::channel();
+    thread::Builder::new()
+        .name("input".into())
+        .spawn(move || drop(report_end.send(read(file, splitter, &own, &arrived, &signals))))
+        .map_err(|error| Failure::other(format!("cannot start: {error}")))?;
+    let is_all_sent = tokio::select! {
+        biased;
+        is_all_sent = command.send(&mut destination) => is_all_sent,
+        () = command.watch(end, &interrupt, context) => false,
+    };
+    context.check(command.own.close().map_err(|error| Failure::other(command.write_problem(&error))));
+
+    let (written, dropped) = (destination.written, destination.refused + command.own.dropped() as usize);
+    let left = if is_all_sent { 0 } else { folder::bytes(&command.spool, None) as usize };
+    if flags.quiet && dropped + left == 0 {
+        return Ok(());
+    }
+    let table = Table::of(
+        &["topic", "written", "dropped", "spool_bytes"],
+        [row![&*flags.topic, written, dropped, left]],
+    );
+    context.print_changes(&table, |row| {
+        let mut text = format!("Wrote {written} record{} to {}", if written == 1 { "" } else { "s" }, row[0]);
+        text.extend((dropped > 0).then(|| format!("; {dropped} dropped")));
+        text.extend((left > 0).then(|| format!("; the spool keeps {left} bytes for the next start")));
+        text + "."
+    })
+}
+
+/// The state that the two tasks of the main thread share.
+struct Spooler {
+    spool: PathBuf,
+    own: Arc<Backlog>,
+    /// Signals new lines, and the end of the input.
+    arrived: Arc<Notify>,
+    stage: Cell<Stage>,
+    is_pending: Cell<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Reading,
+    InputEnded,
+    OutOfTime,
+}
+
+impl Spooler {
+    /// Sends until the input has ended. Returns whether nothing is left.
+    async fn send(&self, destination: &mut Destination<'_>) -> bool {
+        // Connecting first gives the previous command of a restarted service the time to leave its folder.
+        destination.connect().await;
+        let mut unreadable = Warning::default();
+        loop {
+            let is_last = self.stage.get() != Stage::Reading;
+            let mut is_all_sent = true;
+            let mut check = |result: io::Result<()>, path: &Path| {
+                if let Err(error) = result {
+                    is_all_sent = false;
+                    unreadable.print(format_args!("cannot send the lines in {}: {error}", path.display()));
+                }
+            };
+            match folder::folders(&self.spool) {
+                Ok(folders) => {
+                    for (_, path) in folders {
+                        check(self.send_folder(path.clone(), destination).await, &path);
+                    }
+                }
+                Err(error) => check(Err(error), &self.spool),
+            }
+            if is_last {
+                check(self.send_all(&self.own, destination).await, &self.spool);
+                return is_all_sent && self.stage.get() != Stage::OutOfTime;
+            }
+            let since = Instant::now();
+            while since.elapsed() < CHECK_INTERVAL && self.stage.get() == Stage::Reading {
+                let sent = self.send_batch(&self.own, destination).await;
+                if !matches!(sent, Ok(true)) {
+                    let _ = timeout(CHECK_INTERVAL, self.arrived.notified()).await;
+                }
+                check(sent.map(drop), &self.spool);
+                sleep(LINGER).await;
+            }
+        }
+    }
+
+    /// Sends the lines of another command, if that has ended.
+    async fn send_folder(&self, path: PathBuf, destination: &mut Destination<'_>) -> io::Result<()> {
+        if self.stage.get() != Stage::OutOfTime
+            && let Some(backlog) = Backlog::adopt(path)?
+        {
+            self.send_all(&backlog, destination).await?;
+            backlog.close()?;
+        }
+        Ok(())
+    }
+
+    async fn send_all(&self, backlog: &Backlog, destination: &mut Destination<'_>) -> io::Result<()> {
+        while self.stage.get() != Stage::OutOfTime && self.send_batch(backlog, destination).await? {}
+        Ok(())
+    }
+
+    /// Returns false if the backlog is empty.
+    async fn send_batch(&self, backlog: &Backlog, destination: &mut Destination<'_>) -> io::Result<bool> {
+        let Some(mut batch) = backlog.peek(destination.batch_limit())? else { return Ok(false) };
+        destination.report_dropped(batch.missing, "the spool was full or damaged").await;
+        if !batch.lines.is_empty() {
+            destination.send(mem::take(&mut batch.lines)).await;
+        }
+        backlog.remove(&batch);
+        Ok(true)
+    }
+
+    /// Reports problems until the input ends, and returns when the time for sending is over.
+    async fn watch(&self, end: oneshot::Receiver<Result>, interrupt: &Interrupt, context: &Context) {
+        let (mut end, mut warning, mut is_interrupted) = (pin!(end), Warning::default(), false);
+        let read = loop {
+            let ended = timeout(CHECK_INTERVAL, &mut end).await;
+            if let Some(error) = self.own.take_problem() {
+                let problem = self.write_problem(&error);
+                warning.print(format_args!("{problem}; lines dropped so far: {}", self.own.dropped()));
+            }
+            if let Ok(read) = ended {
+                break read.unwrap_or_else(|_| Err(Failure::other("the thread for the input has failed")));
+            }
+            if interrupt.has_arrived() && !mem::replace(&mut is_interrupted, true) {
+                terminal::note("Waiting for the end of the input. A second signal ends the command at once.");
+            }
+            self.own.measure_others();
+        };
+        context.check(read);
+        self.stage.set(Stage::InputEnded);
+        self.arrived.notify_one();
+        sleep(if context.has_own_timeout() { context.timeout() } else { END_TIME }).await;
+        self.stage.set(Stage::OutOfTime);
+        if self.is_pending.get() {
+            sleep(ANSWER_TIME).await;
+        }
+    }
+
+    fn write_problem(&self, error: &io::Error) -> String {
+        format!("cannot write to the spool {}: {error}", self.spool.display())
+    }
+}
+
+/// Appends the input to the backlog. It prints nothing, because a full standard error would block it.
+fn read(
+    file: File,
+    mut splitter: Splitter,
+    backlog: &Backlog,
+    arrived: &Notify,
+    interrupt: &Interrupt,
+) -> Result {
+    // Shells and systemd signal both ends of a pipe at once, and the program logs while it shuts down.
+    let is_pipe = file.metadata().is_ok_and(|it| it.file_type().is_fifo() || it.file_type().is_socket());
+    let mut reader = input::reader(file, false);
+    let (mut frames, mut appended, mut number, mut read_at_ms) = (Vec::new(), 0, 0, 0);
+    let (mut interrupted_at, mut outcome) = (None, Ok(()));
+    loop {
+        let next = splitter.next()?;
+        if let Next::Piece(text) = &next {
+            Line { number, read_at_ms, text: text.clone() }.encode(&mut frames);
+            number += 1;
+            if frames.len() < WRITE_BYTES {
+                continue;
+            }
+        }
+        if !frames.is_empty() {
+            backlog.append(&frames, number - mem::replace(&mut appended, number));
+            frames.clear();
+            arrived.notify_one();
+        }
+        match next {
+            Next::Piece(_) => continue,
+            Next::End => return outcome,
+            Next::NeedsInput => {}
+        }
+        if interrupt.has_arrived()
+            && (!is_pipe || interrupted_at.get_or_insert_with(Instant::now).elapsed() > SHUTDOWN_TIME)
+        {
+            outcome = Err(super::sender::interrupted());
+        }
+        if outcome.is_err() {
+            // This keeps an unfinished last line.
+            reader = Box::new(io::empty());
+        }
+        if let Err(error) = splitter.fill(&mut reader)
+            && !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+        {
+            outcome = Err(super::unreadable(Path::new(input::STANDARD), error));
+        }
+        read_at_ms = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
+    }
+}
+
+/// Each topic has its own directory, so that lines never go to another topic.
+fn topic_directory(directory: &Path, topic: &str) -> Result<PathBuf> {
+    let is_legal = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
+    if matches!(topic, "" | "." | "..") || !topic.chars().all(is_legal) {
+        return Err(Failure::usage(format!("{topic:?} is not a valid topic name")));
+    }
+    Ok(directory.join(topic))
+}
+
+/// A number that differs between spools, and stays the same after a restart.
+fn seed(spool: &Path) -> usize {
+    let Ok(metadata) = spool.metadata() else { return 0 };
+    let created =
+        metadata.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    KeyHash::Murmur2.of(&(metadata.ino() ^ created.as_nanos() as u64).to_be_bytes()) as usize
+}
