@@ -48,6 +48,12 @@ type AddedRule struct {
 // Kill closes a broker's connections, and refuses new ones.
 func (b *Broker) Kill(id int) { b.t.Helper(); b.post("brokers/%d/kill", id) }
 
+// KillWithoutTakeover kills a broker, and leaves its partitions without a leader until its restart.
+func (b *Broker) KillWithoutTakeover(id int) {
+	b.t.Helper()
+	b.post("brokers/%d/kill-without-takeover", id)
+}
+
 // Restart starts a broker again, with its address and its data.
 func (b *Broker) Restart(id int) { b.t.Helper(); b.post("brokers/%d/restart", id) }
 
@@ -72,10 +78,22 @@ func (b *Broker) Rebalance(group string) {
 // AddRule adds a fault for some requests.
 func (b *Broker) AddRule(rule Rule) AddedRule {
 	b.t.Helper()
+	return b.addRule(rule, nil)
+}
+
+// AddPartitionRule adds a fault for the requests that name this partition of the rule's Topic.
+func (b *Broker) AddPartitionRule(partition int32, rule Rule) AddedRule {
+	b.t.Helper()
+	return b.addRule(rule, &partition)
+}
+
+func (b *Broker) addRule(rule Rule, partition *int32) AddedRule {
+	b.t.Helper()
 	body := struct {
 		Rule
-		DelayMS int64 `json:"delay_ms,omitempty"`
-	}{rule, milliseconds(rule.Delay)}
+		Partition *int32 `json:"partition,omitempty"`
+		DelayMS   int64  `json:"delay_ms,omitempty"`
+	}{rule, partition, milliseconds(rule.Delay)}
 	return AddedRule{b, fmt.Sprintf("rules/%d", b.call(http.MethodPost, "rules", body).ID)}
 }
 

@@ -47,7 +47,7 @@ func expectAnswer(t *testing.T, kafka *Broker, path, part string) {
 func TestEveryFaultReachesTheBroker(t *testing.T) {
 	id := 4
 	kafka := Start(t, WithFaults(), WithSetting("node.id", id))
-	for _, pair := range [][2]func(int){{kafka.Kill, kafka.Restart}, {kafka.Freeze, kafka.Thaw}} {
+	for _, pair := range [][2]func(int){{kafka.Kill, kafka.Restart}, {kafka.KillWithoutTakeover, kafka.Restart}, {kafka.Freeze, kafka.Thaw}} {
 		pair[0](id)
 		expectAnswer(t, kafka, "broker", "killed or frozen")
 		pair[1](id)
@@ -63,6 +63,8 @@ func TestEveryFaultReachesTheBroker(t *testing.T) {
 	}
 	rule.Remove()
 	expectAnswer(t, kafka, "faults/rules", "[]")
+	kafka.AddPartitionRule(0, Rule{Request: "Produce", Topic: "orders", Drop: Before})
+	expectAnswer(t, kafka, "faults/rules", `"partition":0`)
 }
 
 func FuzzTargetsShareABroker(f *testing.F) {

@@ -21,6 +21,8 @@ export interface Conditions {
   /** Kafka's name, such as `Produce`. */
   request?: string;
   topic?: string;
+  /** A partition of `topic`. */
+  partition?: number;
   /** A client id. */
   client?: string;
   broker?: number;
@@ -51,6 +53,8 @@ export interface Broker {
   [Symbol.asyncDispose](): Promise<void>;
   /** Closes a broker's connections, and refuses new ones. */
   kill(broker?: number): Promise<void>;
+  /** Kills a broker, and leaves its partitions without a leader until its restart. */
+  killWithoutTakeover(broker?: number): Promise<void>;
   /** Starts a broker again, with its address and its data. */
   restart(broker?: number): Promise<void>;
   /** Keeps a broker's connections open, but answers nothing. */

@@ -107,6 +107,7 @@ function faultsAt(url) {
   const post = async (path) => void (await call("POST", path));
   return {
     kill: (broker = 0) => post(`brokers/${broker}/kill`),
+    killWithoutTakeover: (broker = 0) => post(`brokers/${broker}/kill-without-takeover`),
     restart: (broker = 0) => post(`brokers/${broker}/restart`),
     freeze: (broker = 0) => post(`brokers/${broker}/freeze`),
     thaw: (broker = 0) => post(`brokers/${broker}/thaw`),

@@ -55,6 +55,9 @@ class PackageTest {
         faults.kill(4);
         assertFails("restart it first", () -> faults.freeze(4));
         faults.restart(4);
+        faults.killWithoutTakeover(4);
+        assertFails("restart it first", () -> faults.freeze(4));
+        faults.restart(4);
         faults.freeze(4);
         assertThrows(IOException.class, () -> get(kafka, "topics"));
         faults.thaw(4);
@@ -68,5 +71,7 @@ class PackageTest {
         assertEquals(0, rule.hits());
         rule.remove();
         assertFails("no rule", rule::hits);
+        faults.add(Rule.dropBefore().request("Produce").topic("orders").partition(0));
+        assertTrue(get(kafka, "faults/rules").contains("\"partition\":0"));
     }
 }

@@ -32,10 +32,13 @@ test("every fault reaches the broker", async (t) => {
   assert.match(await (await get(kafka, "findings")).text(), /disk/);
   await kafka.freeDisk();
   await assert.rejects(kafka.rebalance("a/b c"), /"a\/b c" has no members/);
-  const rule = await kafka.addRule({ request: "Fetch", delayMs: 7 });
-  assert.equal((await (await get(kafka, "faults/rules")).json()).items[0].delay_ms, 7);
+  const rule = await kafka.addRule({ request: "Fetch", topic: "orders", partition: 0, delayMs: 7 });
+  const [added] = (await (await get(kafka, "faults/rules")).json()).items;
+  assert.deepEqual([added.partition, added.delay_ms], [0, 7]);
   await rule.remove();
   await assert.rejects(rule.hits(), /no rule/);
+  await kafka.killWithoutTakeover(4);
+  assert.equal((await get(kafka, "topics")).status, 503);
 });
 
 test("faults work in a test that replaces fetch", async (t) => {

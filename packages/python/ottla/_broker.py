@@ -120,6 +120,10 @@ class Broker:
         """Closes a broker's connections, and refuses new ones."""
         self._call("POST", f"brokers/{broker}/kill")
 
+    def kill_without_takeover(self, broker: int = 0) -> None:
+        """Kills a broker, and leaves its partitions without a leader until its restart."""
+        self._call("POST", f"brokers/{broker}/kill-without-takeover")
+
     def restart(self, broker: int = 0) -> None:
         """Starts a broker again, with its address and its data."""
         self._call("POST", f"brokers/{broker}/restart")
@@ -149,6 +153,7 @@ class Broker:
         *,
         request: str | None = None,
         topic: str | None = None,
+        partition: int | None = None,
         client: str | None = None,
         broker: int | None = None,
         count: int | None = None,
@@ -156,8 +161,10 @@ class Broker:
         error: str | int | None = None,
         drop: Literal["before", "after"] | None = None,
     ) -> Rule:
-        """Adds a fault for some requests. Give exactly one of `delay_ms`, `error` and `drop`."""
+        """Adds a fault for some requests. Give exactly one of `delay_ms`, `error` and `drop`. A `partition` needs a `topic`."""
         conditions = {"request": request, "topic": topic, "client": client, "broker": broker, "count": count}
+        if partition is not None:  # OTTLA_BINARY may name version 0.3, which refuses this field.
+            conditions["partition"] = partition
         added = self._call("POST", "rules", {**conditions, "delay_ms": delay_ms, "error": error, "drop": drop})
         return Rule(self, added["id"])
 

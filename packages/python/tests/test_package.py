@@ -43,10 +43,13 @@ def test_every_fault_reaches_the_broker(kafka):
     kafka.free_disk()
     with pytest.raises(ottla.OttlaError, match='"a/b c" has no members'):
         kafka.rebalance("a/b c")
-    rule = kafka.add_rule(request="Fetch", error="NOT_LEADER_OR_FOLLOWER")
+    rule = kafka.add_rule(request="Fetch", topic="orders", partition=0, error="NOT_LEADER_OR_FOLLOWER")
+    assert get(kafka, "faults/rules")["items"][0]["partition"] == 0
     assert rule.hits() == 0
     rule.remove()
     assert get(kafka, "faults/rules") == {"items": []}
+    kafka.kill_without_takeover(4)
+    assert not is_open(kafka.mqtt)
 
 
 def test_errors_say_what_to_do(monkeypatch):

@@ -22,6 +22,11 @@ public final class Faults {
         call("POST", "brokers/" + broker + "/kill", "");
     }
 
+    /** Kills a broker, and leaves its partitions without a leader until its restart. */
+    public void killWithoutTakeover(int broker) {
+        call("POST", "brokers/" + broker + "/kill-without-takeover", "");
+    }
+
     /** Starts a broker again, with its address and its data. */
     public void restart(int broker) {
         call("POST", "brokers/" + broker + "/restart", "");

@@ -48,6 +48,11 @@ public final class Rule {
         return with("topic", Json.quote(name));
     }
 
+    /** Applies only to requests that name this partition. The rule needs a {@link #topic}. */
+    public Rule partition(int index) {
+        return with("partition", index);
+    }
+
     /** Applies only to requests with this client id. */
     public Rule client(String id) {
         return with("client", Json.quote(id));
