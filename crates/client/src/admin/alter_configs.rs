@@ -103,6 +103,18 @@ impl Admin {
         });
         Ok(explained.collect())
     }
+
+    /// Asks whether the cluster would change a topic or a group. It is for the command line, and no part of the stable API.
+    ///
+    /// # Errors
+    /// The cluster would refuse, or does not respond in time.
+    #[doc(hidden)]
+    pub async fn validate_configs(&self, changes: ConfigChanges) -> Result<(), Error> {
+        ask_all::<ValidateConfigs>(&self.kafka, &[], vec![(changes.resource, changes.changes)])
+            .await?
+            .remove(0)
+            .1
+    }
 }
 
 /// Combines the changes of each resource, in the order in which resources were first named.
@@ -130,6 +142,33 @@ fn explained(resource: &ConfigResource, error: Error) -> Error {
         resource.name()
     );
     Error::because(ErrorKind::UnsupportedVersion, what, error)
+}
+
+/// [`AlterConfigs`], but the broker changes nothing.
+struct ValidateConfigs;
+
+impl SplitRequest for ValidateConfigs {
+    type Key = ConfigResource;
+    type Question = Vec<Change>;
+    type Request = IncrementalAlterConfigsRequest;
+    type Answer = ();
+
+    const VERSION_MIN: i16 = AlterConfigs::VERSION_MIN;
+
+    fn name(key: &ConfigResource) -> String {
+        AlterConfigs::name(key)
+    }
+
+    fn request(part: &[(&ConfigResource, &Vec<Change>)]) -> IncrementalAlterConfigsRequest {
+        IncrementalAlterConfigsRequest { validate_only: true, ..AlterConfigs::request(part) }
+    }
+
+    fn answers(
+        response: IncrementalAlterConfigsResponse,
+        part: &[(&ConfigResource, &Vec<Change>)],
+    ) -> Result<Answers<Self>, Error> {
+        AlterConfigs::answers(response, part)
+    }
 }
 
 struct AlterConfigs;

@@ -184,6 +184,42 @@ impl Admin {
         }
         ask_all::<AlterClientQuotas>(&self.kafka, &[], asked).await
     }
+
+    /// Asks whether the cluster would change quotas. It is for the command line, and no part of the stable API.
+    ///
+    /// # Errors
+    /// The cluster would refuse, or does not respond in time.
+    #[doc(hidden)]
+    pub async fn validate_quotas(&self, changes: QuotaChanges) -> Result<(), Error> {
+        ask_all::<ValidateQuotas>(&self.kafka, &[], vec![(changes.entity, changes.values)]).await?.remove(0).1
+    }
+}
+
+/// [`AlterClientQuotas`], but the broker changes nothing.
+struct ValidateQuotas;
+
+impl SplitRequest for ValidateQuotas {
+    type Key = QuotaEntity;
+    type Question = NewValues;
+    type Request = AlterClientQuotasRequest;
+    type Answer = ();
+
+    const VERSION_MIN: i16 = AlterClientQuotas::VERSION_MIN;
+
+    fn name(key: &QuotaEntity) -> String {
+        AlterClientQuotas::name(key)
+    }
+
+    fn request(part: &[(&QuotaEntity, &NewValues)]) -> AlterClientQuotasRequest {
+        AlterClientQuotasRequest { validate_only: true, ..AlterClientQuotas::request(part) }
+    }
+
+    fn answers(
+        response: AlterClientQuotasResponse,
+        part: &[(&QuotaEntity, &NewValues)],
+    ) -> Result<Answers<Self>, Error> {
+        AlterClientQuotas::answers(response, part)
+    }
 }
 
 struct AlterClientQuotas;

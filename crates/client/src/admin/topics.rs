@@ -105,17 +105,28 @@ impl Admin {
         topics: impl IntoIterator<Item = NewTopic>,
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let topics: Vec<NewTopic> = topics.into_iter().collect();
-        self.create_topics_boxed(topics).await
+        self.create_topics_boxed(topics, false).await
+    }
+
+    /// Asks whether the cluster would create a topic. It is for the command line, and no part of the stable API.
+    ///
+    /// # Errors
+    /// The cluster would refuse, or does not respond in time.
+    #[doc(hidden)]
+    pub async fn validate_topic(&self, topic: NewTopic) -> Result<(), Error> {
+        self.create_topics_boxed(vec![topic], true).await?.remove(0).1
     }
 
     #[boxed(Sync)]
     async fn create_topics_boxed(
         &self,
         topics: Vec<NewTopic>,
+        validate_only: bool,
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let request = CreateTopicsRequest {
             topics: topics.iter().map(NewTopic::creatable).collect(),
             timeout_ms: BROKER_TIMEOUT_MS,
+            validate_only,
             ..CreateTopicsRequest::default()
         };
         let least = if topics.iter().any(NewTopic::wants_defaults) { DEFAULTS_FROM } else { 0 };

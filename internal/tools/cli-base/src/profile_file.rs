@@ -109,9 +109,9 @@ impl ProfileFile {
         while !self.text.is_empty() && !self.text.ends_with(&end.repeat(2)) {
             self.text += end;
         }
-        self.text += &format!("[{}]{end}", key(name));
+        self.text += &format!("[{}]{end}", toml_key(name));
         for (name, value) in properties {
-            self.text += &format!("{} = {}{end}", key(name), toml_string(value));
+            self.text += &format!("{} = {}{end}", toml_key(name), toml_string(value));
         }
         Ok(())
     }
@@ -190,7 +190,7 @@ fn collect_spans(key: Range<usize>, value: &Spanned<DeValue<'_>>, spans: &mut Ve
 }
 
 /// A key in TOML. A name with dots gets quotes, so that it cannot collide with a longer name.
-fn key(name: &str) -> String {
+pub fn toml_key(name: &str) -> String {
     let is_bare = !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
     if is_bare { name.into() } else { toml_string(name) }
 }
@@ -211,8 +211,8 @@ pub(crate) fn read(path: &Path) -> Result<String> {
     text::read_file(path, Fallback::Refuse)
 }
 
-/// Parses that text.
-pub(crate) fn parse<'a>(path: &Path, text: &'a str) -> Result<DeTable<'a>> {
+/// Parses the text of a TOML file.
+pub fn parse<'a>(path: &Path, text: &'a str) -> Result<DeTable<'a>> {
     let profiles = DeTable::parse(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         Failure::usage(format!("{}:{}: {}", path.display(), text::line_at_end(before), error.message()))

@@ -59,40 +59,40 @@ pub enum Command {
 pub struct Flags {
     /// A user's name, or * for all. Can be repeated
     #[arg(long, short, value_name = "NAME")]
-    user: Vec<String>,
+    pub(crate) user: Vec<String>,
     /// A principal with its type, such as Group:admins. Can be repeated
     #[arg(long, value_name = "TYPE:NAME")]
-    principal: Vec<String>,
+    pub(crate) principal: Vec<String>,
     /// A topic, or * for all. Can be repeated
     #[arg(long, short)]
-    topic: Vec<String>,
+    pub(crate) topic: Vec<String>,
     /// A consumer group, or * for all. Can be repeated
     #[arg(long, short)]
-    group: Vec<String>,
+    pub(crate) group: Vec<String>,
     /// A transactional id, or * for all. Can be repeated
     #[arg(long, value_name = "ID")]
-    transactional_id: Vec<String>,
+    pub(crate) transactional_id: Vec<String>,
     /// The cluster itself
     #[arg(long)]
-    cluster: bool,
+    pub(crate) cluster: bool,
     /// Treat the names of resources as prefixes
     #[arg(long)]
-    prefixed: bool,
+    pub(crate) prefixed: bool,
     /// Operations, separated by commas
     #[arg(long, value_delimiter = ',', ignore_case = true, value_parser = operation_parser())]
-    operation: Vec<AclOperation>,
+    pub(crate) operation: Vec<AclOperation>,
     /// Write, describe and create the topics, and use the transactional ids
     #[arg(long)]
-    producer: bool,
+    pub(crate) producer: bool,
     /// Read and describe the topics, and join the groups
     #[arg(long)]
-    consumer: bool,
+    pub(crate) consumer: bool,
     /// Deny instead of allow
     #[arg(long)]
-    deny: bool,
+    pub(crate) deny: bool,
     /// Only for clients with this IP address, or in a network such as 10.0.0.0/8. Without it, list and remove cover the permissions of every host
     #[arg(long, value_name = "IP")]
-    host: Option<String>,
+    pub(crate) host: Option<String>,
 }
 
 /// Runs a subcommand.
@@ -133,6 +133,60 @@ pub(crate) fn for_program(user: &str, topic: Vec<String>, group: Vec<String>) ->
     }
     let principal = vec![format!("User:{user}")];
     Flags { principal, topic, group, producer: true, consumer: true, ..Flags::default() }.new_acls()
+}
+
+/// A stored permission as `add` would write it. `None` if `add` cannot express it.
+pub(crate) fn as_added(acl: &Acl) -> Option<Acl> {
+    operation_name(acl.operation)?;
+    let names = |kind| Vec::from_iter((acl.resource_type == kind).then(|| acl.name.to_string()));
+    let flags = Flags {
+        principal: vec![acl.principal.clone()],
+        topic: names(AclResourceType::Topic),
+        group: names(AclResourceType::Group),
+        transactional_id: names(AclResourceType::TransactionalId),
+        cluster: acl.resource_type == AclResourceType::Cluster,
+        prefixed: acl.pattern == AclPattern::Prefixed,
+        operation: vec![acl.operation],
+        deny: acl.permission == AclPermission::Deny,
+        host: Some(acl.host.clone()),
+        ..Flags::default()
+    };
+    flags.new_acls().ok()?.take(&acl.clone().host(kafkas_host(&acl.host)))
+}
+
+/// For example, "User:shop: allow read on topic orders".
+pub(crate) fn in_words(acl: &Acl) -> String {
+    let Acl { principal, name, host, .. } = acl;
+    let permission = if acl.permission == AclPermission::Allow { "allow" } else { "deny" };
+    let (operation, kind) =
+        (operation_name(acl.operation).unwrap_or("unknown"), resource_name(acl.resource_type));
+    let prefix = if acl.pattern == AclPattern::Prefixed { "prefix " } else { "" };
+    let from = if host == "*" { String::new() } else { format!(" from {host}") };
+    format!("{principal}: {permission} {operation} on {kind} {prefix}{name}{from}")
+}
+
+pub(crate) fn operation(given: &str) -> Result<AclOperation> {
+    let found = OPERATIONS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(given));
+    found.map(|(_, operation)| operation).ok_or_else(|| {
+        Failure::usage(format!("there is no operation {given}"))
+            .hint(format!("The operations are {}.", OPERATIONS.map(|(name, _)| name).join(", ")))
+    })
+}
+
+pub(crate) fn operation_name(operation: AclOperation) -> Option<&'static str> {
+    OPERATIONS.into_iter().find(|(_, it)| *it == operation).map(|(name, _)| name)
+}
+
+pub(crate) fn resource_name(kind: AclResourceType) -> &'static str {
+    match kind {
+        AclResourceType::Topic => "topic",
+        AclResourceType::Group => "group",
+        AclResourceType::Cluster => "cluster",
+        AclResourceType::TransactionalId => "transactional-id",
+        AclResourceType::DelegationToken => "delegation-token",
+        AclResourceType::User => "user",
+        _ => "unknown",
+    }
 }
 
 async fn remove(flags: &Flags, consent: Consent, context: &Context) -> Result {
@@ -184,7 +238,7 @@ impl Flags {
         self.prefixed && kind != AclResourceType::Cluster
     }
 
-    fn new_acls(&self) -> Result<SortedSet<Acl>> {
+    pub(crate) fn new_acls(&self) -> Result<SortedSet<Acl>> {
         let missing = |what: &str| {
             Failure::usage(format!("name {what}"))
                 .hint("An example: ottla acl add --user shop --consumer --topic orders --group billing")
@@ -259,10 +313,8 @@ impl Flags {
 }
 
 fn operation_parser() -> impl TypedValueParser<Value = AclOperation> {
-    PossibleValuesParser::new(OPERATIONS.map(|(name, _)| name)).map(|given| {
-        let found = OPERATIONS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&given));
-        found.map_or(AclOperation::Unknown, |(_, operation)| operation)
-    })
+    PossibleValuesParser::new(OPERATIONS.map(|(name, _)| name))
+        .map(|given| operation(&given).unwrap_or(AclOperation::Unknown))
 }
 
 /// Apache Kafka compares hosts as text, and writes IPv6 addresses with all eight groups.
@@ -285,16 +337,7 @@ fn warn_of_flaws(acls: &SortedSet<Acl>) {
 fn table(acls: &SortedSet<Acl>) -> Table {
     let rows = acls.iter().map(|acl| {
         let permission = if acl.permission == AclPermission::Allow { "allow" } else { "deny" };
-        let operation = OPERATIONS.into_iter().find(|(_, it)| *it == acl.operation).map(|(name, _)| name);
-        let kind = match acl.resource_type {
-            AclResourceType::Topic => "topic",
-            AclResourceType::Group => "group",
-            AclResourceType::Cluster => "cluster",
-            AclResourceType::TransactionalId => "transactional-id",
-            AclResourceType::DelegationToken => "delegation-token",
-            AclResourceType::User => "user",
-            _ => "unknown",
-        };
+        let (operation, kind) = (operation_name(acl.operation), resource_name(acl.resource_type));
         let is_prefix = acl.pattern == AclPattern::Prefixed;
         row![&acl.principal, permission, operation, kind, &*acl.name, is_prefix, &acl.host]
     });

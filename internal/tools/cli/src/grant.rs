@@ -103,18 +103,24 @@ fn mqtt_name(given: &str) -> Result<String> {
             .hint("Write a topic such as sensors/door, or a filter such as 'sensors/#'."));
     }
     let is_filter = given.starts_with(MQTT_FILTER_PREFIX) || acl::has_mqtt_wildcard(topic);
+    let name = format!("{}{topic}", if is_filter { MQTT_FILTER_PREFIX } else { MQTT_PREFIX });
+    // The broker would refuse an invalid filter only after the user has its password.
+    check_mqtt_filter(&name, false)?;
+    Ok(name)
+}
+
+/// Fails if the topic of a permission is an invalid MQTT filter.
+pub(crate) fn check_mqtt_filter(name: &str, is_prefix: bool) -> Result {
     let acl = ottla_security::Acl {
         kind: ResourceKind::Topic,
-        pattern: Pattern::Literal,
-        name: format!("{}{topic}", if is_filter { MQTT_FILTER_PREFIX } else { MQTT_PREFIX }),
+        pattern: if is_prefix { Pattern::Prefixed } else { Pattern::Literal },
+        name: name.into(),
         principal: String::new(),
         host: String::new(),
         operation: Operation::Read,
         permission: Permission::Allow,
     };
-    // The broker would refuse an invalid filter only after the user has its password.
-    acl.mqtt_filter().map_err(Failure::usage)?;
-    Ok(acl.name)
+    acl.mqtt_filter().map(drop).map_err(Failure::usage)
 }
 
 #[cfg(test)]

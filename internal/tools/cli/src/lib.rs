@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
 mod acl;
+mod apply;
 mod client_config;
 mod cluster;
 mod config;
@@ -70,6 +71,8 @@ pub enum Command {
     Acl(Family<acl::Command>),
     /// Show or change the limits of clients
     Quota(Family<quota::Command>),
+    /// Make the cluster match a file of topics, queues, users, permissions and quotas
+    Apply(Single<apply::Flags>),
     /// Show the sessions and retained messages of MQTT, or disconnect a device
     Mqtt(Family<mqtt::Command>),
     /// Copy topics, groups and permissions to another cluster, and switch over to it
@@ -119,6 +122,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::User(it) => execute(&it.options, async |context| user::run(it.flags.command, context).await),
         Command::Acl(it) => execute(&it.options, async |context| acl::run(it.command, context).await),
         Command::Quota(it) => execute(&it.options, async |context| quota::run(it.command, context).await),
+        Command::Apply(it) => execute(&it.options, async |context| apply::run(it.flags, context).await),
         Command::Mqtt(it) => execute(&it.options, async |context| mqtt::run(it.command, context).await),
         Command::Mirror(it) => execute(&it.source(), async |context| ottla_mirror::run(it, context).await),
         Command::Profile(it) => {

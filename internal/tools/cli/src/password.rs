@@ -91,7 +91,7 @@ fn first_line(input: &mut impl BufRead) -> Result<String, PasswordError> {
 }
 
 /// The password in a line.
-fn check(line: &[u8]) -> Result<String, PasswordError> {
+pub(crate) fn check(line: &[u8]) -> Result<String, PasswordError> {
     let text = str::from_utf8(line).map_err(|_| NOT_UTF_8)?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let password = text.strip_suffix('\n').map_or(text, |text| text.strip_suffix('\r').unwrap_or(text));

@@ -40,30 +40,30 @@ pub enum Command {
 }
 
 /// The clients that a quota applies to.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Clients {
     /// This user
     #[arg(long, short, value_name = "NAME")]
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     /// Each user that has no quota of its own
     #[arg(long, conflicts_with = "user")]
-    default_user: bool,
+    pub(crate) default_user: bool,
     /// This client id
     #[arg(long, value_name = "ID")]
-    client_id: Option<String>,
+    pub(crate) client_id: Option<String>,
     /// Each client id that has no quota of its own
     #[arg(long, conflicts_with = "client_id")]
-    default_client_id: bool,
+    pub(crate) default_client_id: bool,
     /// This IP address
     #[arg(long)]
-    ip: Option<String>,
+    pub(crate) ip: Option<String>,
     /// Each address that has no quota of its own
     #[arg(long, conflicts_with = "ip")]
-    default_ip: bool,
+    pub(crate) default_ip: bool,
 }
 
 impl Clients {
-    fn entity(self) -> QuotaEntity {
+    pub(crate) fn entity(self) -> QuotaEntity {
         let name = |name: Option<String>, is_default: bool| {
             name.map(QuotaName::Named).or(is_default.then_some(QuotaName::Default)).into_iter()
         };
@@ -119,7 +119,7 @@ async fn list(filter: QuotaEntity, context: &Context) -> Result {
     context.print_or(&table, "No quota matches.")
 }
 
-fn quota(text: &str) -> Result<(String, f64), String> {
+pub(crate) fn quota(text: &str) -> Result<(String, f64), String> {
     let (name, value) = setting(text)?;
     let value = value.parse().ok().filter(|it: &f64| it.is_finite() && *it > 0.0);
     Ok((name, value.ok_or("the value must be a positive number, such as 1000000 or 1e6")?))

@@ -26,7 +26,7 @@ use crate::{
 
 /// Kafka's default for SCRAM.
 const ITERATIONS: i32 = 4096;
-const MECHANISMS: [(ScramMechanism, &str); 2] =
+pub(crate) const MECHANISMS: [(ScramMechanism, &str); 2] =
     [(ScramMechanism::Sha256, "SCRAM-SHA-256"), (ScramMechanism::Sha512, "SCRAM-SHA-512")];
 
 /// The flags of `ottla user`.
@@ -230,9 +230,7 @@ async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, con
         }
         password::generate().map_err(Failure::other)?
     };
-    for (mechanism, _) in MECHANISMS {
-        apply(admin, UserChange::set_password(&name, mechanism, &password, ITERATIONS)?).await?;
-    }
+    set_password(admin, &name, &password, &MECHANISMS.map(|it| it.0)).await?;
     if client_config == Some(ClientKind::Librdkafka) && password.trim_matches(' ') != password {
         terminal::note(
             "warning: the password begins or ends with a space, which programs drop when they read this file. \
@@ -286,6 +284,18 @@ fn protect_output() {
         // Some file systems have no permissions.
         let _ = output.set_permissions(Permissions::from_mode(0o600));
     }
+}
+
+pub(crate) async fn set_password(
+    admin: &Admin,
+    name: &str,
+    password: &str,
+    mechanisms: &[ScramMechanism],
+) -> Result {
+    for mechanism in mechanisms {
+        apply(admin, UserChange::set_password(name, *mechanism, password, ITERATIONS)?).await?;
+    }
+    Ok(())
 }
 
 async fn apply(admin: &Admin, change: UserChange) -> Result {

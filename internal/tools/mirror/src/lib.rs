@@ -54,6 +54,7 @@ use ottla_cli_base::{
 use ottla_client::{Admin, Kafka};
 use ottla_lean::boxed;
 
+pub use self::selection::OF_BROKERS;
 use self::{notes::Notes, selection::Selection};
 use crate::mirror::{Mirror, in_source, in_target};
 

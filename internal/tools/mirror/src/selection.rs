@@ -5,7 +5,7 @@ use regex_lite::Regex;
 /// The group in which the mirror commits.
 pub const OWN_GROUP: &str = "ottla-mirror";
 /// Topics with these prefixes belong to the brokers, although not all brokers mark them as internal.
-const OF_BROKERS: [&str; 7] = [
+pub const OF_BROKERS: [&str; 7] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",

@@ -19,11 +19,11 @@ use crate::{
     terminal,
 };
 
-const WORK_QUEUE: &str = "share.work.queue.enable";
-const OFFSET_RESET: &str = "share.auto.offset.reset";
-const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const WORK_QUEUE: &str = "share.work.queue.enable";
+pub const OFFSET_RESET: &str = "share.auto.offset.reset";
+pub const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-const GROUP_DEFAULTS: &[(&str, &str)] = &[
+pub const GROUP_DEFAULTS: &[(&str, &str)] = &[
     (WORK_QUEUE, "true"),
     (OFFSET_RESET, "earliest"),
     ("share.isolation.level", "read_committed"),
@@ -32,12 +32,12 @@ const GROUP_DEFAULTS: &[(&str, &str)] = &[
     ("share.retry.backoff.ms", "1000"),
     ("errors.deadletterqueue.copy.record.enable", "true"),
 ];
-const WAITS: (&str, &str) = ("retention.wait.for.queues", "true");
-const TAKES_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
+pub const WAITS: (&str, &str) = ("retention.wait.for.queues", "true");
+pub const TAKES_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
 /// A new topic must not inherit compaction, which would remove jobs.
-const NO_COMPACTION: (&str, &str) = ("cleanup.policy", "delete");
+pub const NO_COMPACTION: (&str, &str) = ("cleanup.policy", "delete");
 /// A dead letter can be the last copy of its job.
-const KEEPS_ALL: &[(&str, &str)] = &[NO_COMPACTION, ("retention.ms", "-1"), ("retention.bytes", "-1")];
+pub const KEEPS_ALL: &[(&str, &str)] = &[NO_COMPACTION, ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
 /// The flags of `create`.
 #[derive(Debug, clap::Args)]
@@ -68,16 +68,14 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         None if !is_new => begun,
         topic => vec![topic.unwrap_or_else(|| queue.clone())],
     };
-    let is_of_group =
-        |(name, _): &Pair| name.starts_with("share.") || name.starts_with("errors.deadletterqueue.");
-    let (of_group, of_topic): (Vec<_>, Vec<_>) = flags.set.into_iter().partition(is_of_group);
+    let (of_group, of_topic): (Vec<_>, Vec<_>) = flags.set.into_iter().partition(|it| is_of_group(&it.0));
     let (group, mut setup) = (ConfigResource::group(queue), Setup { admin, has_changed: false });
     let present = setup.settings(&group, &[WORK_QUEUE, OFFSET_RESET, LETTERS_TOPIC]).await?;
     if present.iter().all(|it| it.name != WORK_QUEUE) {
         return Err(Failure::other("this command needs brokers of Ottla that are newer than 0.3"));
     }
     let chosen = |name| given_value(&of_group, name).or_else(|| own_value(&present, name));
-    let letters = chosen(LETTERS_TOPIC).map_or_else(|| format!("dlq.{queue}"), String::from);
+    let letters = chosen(LETTERS_TOPIC).map_or_else(|| default_letters(queue), String::from);
     if letters.is_empty() || topics.contains(&letters) {
         return Err(Failure::usage("a queue needs a separate topic for its dead letters")
             .hint(format!("Name one with --set {LETTERS_TOPIC}=dlq.NAME.")));
@@ -116,6 +114,21 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     context.print_changes(&table, |row| {
         format!("{verb} queue {}, with jobs in topic {} and dead letters in {}.", row[0], row[1], row[2])
     })
+}
+
+/// Whether a setting belongs to a queue's group, and not to its topic.
+pub fn is_of_group(name: &str) -> bool {
+    name.starts_with("share.") || name.starts_with("errors.deadletterqueue.")
+}
+
+/// The default name of a queue's dead-letter topic.
+pub fn default_letters(queue: &str) -> String {
+    format!("dlq.{queue}")
+}
+
+/// Lets a queue begin to read a topic.
+pub async fn begin(admin: &Admin, queue: &str, topic: &str, start: Position) -> Result {
+    Setup { admin, has_changed: false }.add_offsets(queue, topic, start).await
 }
 
 impl Setup<'_> {
@@ -219,7 +232,7 @@ impl Setup<'_> {
 }
 
 /// The position that a value of `share.auto.offset.reset` stands for.
-fn start_of(rule: &str) -> Result<Position> {
+pub fn start_of(rule: &str) -> Result<Position> {
     match rule.strip_prefix("by_duration:") {
         Some(age) => age.parse().map_err(|_| Failure::usage(format!("{OFFSET_RESET} has no valid duration"))),
         None if rule.eq_ignore_ascii_case("latest") => Ok(Position::End),

@@ -1,6 +1,6 @@
 //! `ottla queue`. A queue is a share group with its topics. `work` is in `ottla-cli-base`.
 
-mod create;
+pub(crate) mod create;
 mod describe;
 mod retry;
 pub(crate) mod waiting;

@@ -1,0 +1,201 @@
+//! Splits TOML into sections with flat keys, and remembers their lines. No error repeats a value, because it may be a password.
+
+use std::path::Path;
+
+use ottla_lean::{LeanSort, SortedMap};
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue},
+};
+
+use crate::{
+    failure::{Failure, Result},
+    lookup, profile_file,
+};
+
+/// A section such as `[topics.orders]` or `[[acls]]`.
+pub struct Section {
+    /// Empty in a list of sections.
+    pub name: String,
+    pub line: usize,
+    pub fields: SortedMap<String, Field>,
+}
+
+/// The value of a key.
+pub struct Field {
+    pub line: usize,
+    /// The elements of an array, or the single value.
+    pub values: Vec<String>,
+}
+
+/// The lines of a section and of its keys.
+#[derive(Clone, Default)]
+pub struct Lines {
+    pub section: usize,
+    keys: Vec<(String, usize)>,
+}
+
+/// A file, and the mistakes that were found in it so far.
+pub struct Document<'a> {
+    pub path: &'a Path,
+    text: &'a str,
+    line_ends: Vec<usize>,
+    root: DeTable<'a>,
+    mistakes: Vec<(usize, Failure)>,
+}
+
+/// Adds the file and the line to a failure.
+pub fn at(path: &Path, line: usize, failure: impl Into<Failure>) -> Failure {
+    failure.into().within(&format!("{}:{line}", path.display()))
+}
+
+/// The failure for a key that is not one of `known`.
+pub fn unknown_key(key: &str, known: &[&str]) -> Failure {
+    let hint =
+        lookup::suggestion(key, known).unwrap_or_else(|| format!("The keys are {}.", known.join(", ")));
+    Failure::usage(format!("there is no key {key} here")).hint(hint)
+}
+
+impl Section {
+    pub fn lines(&self) -> Lines {
+        Lines {
+            section: self.line,
+            keys: self.fields.iter().map(|(key, it)| (key.clone(), it.line)).collect(),
+        }
+    }
+}
+
+impl Field {
+    pub fn single(&self, key: &str) -> Result<String> {
+        match &self.values[..] {
+            [value] => Ok(value.clone()),
+            _ => Err(Failure::usage(format!("{key} takes a single value"))),
+        }
+    }
+
+    pub fn flag(&self, key: &str) -> Result<bool> {
+        self.single(key)?.parse().map_err(|_| Failure::usage(format!("{key} must be true or false")))
+    }
+}
+
+impl Lines {
+    /// Adds the line of the longest key that the failure mentions, or else that of the section.
+    pub fn locate(&self, path: &Path, failure: Failure) -> Failure {
+        let named = self.keys.iter().filter(|(key, _)| failure.message.contains(key.as_str()));
+        let line = named.max_by_key(|(key, _)| key.len()).map_or(self.section, |it| it.1);
+        at(path, line, failure)
+    }
+}
+
+impl<'a> Document<'a> {
+    /// `kinds` are the valid keys at the top level.
+    pub fn parse(path: &'a Path, text: &'a str, kinds: &[&str]) -> Result<Self> {
+        let root = profile_file::parse(path, text)?;
+        let line_ends = text.match_indices('\n').map(|it| it.0).collect();
+        let mut document = Self { path, text, line_ends, root: DeTable::new(), mistakes: Vec::new() };
+        for key in root.keys().filter(|it| !kinds.contains(&&**it.get_ref())) {
+            document.refuse(document.line(key), unknown_key(key.get_ref(), kinds));
+        }
+        Ok(Self { root, ..document })
+    }
+
+    /// Takes the sections `[KIND.NAME]`.
+    pub fn named(&mut self, kind: &str) -> Vec<Section> {
+        let Some(all) = self.root.remove(kind) else { return Vec::new() };
+        let form = format!("[{kind}.NAME]");
+        let sections = self.table(&all, &form).into_iter().flatten();
+        sections.filter_map(|(name, it)| self.section(name.get_ref(), self.line(name), it, &form)).collect()
+    }
+
+    /// Takes the sections `[[KIND]]`. `None` if the file does not mention them.
+    pub fn listed(&mut self, kind: &str) -> Option<Vec<Section>> {
+        let (all, form) = (self.root.remove(kind)?, format!("[[{kind}]]"));
+        let sections =
+            self.check(self.line(&all), all.get_ref().as_array().ok_or_else(|| wrong_form(&form)))?;
+        Some(sections.iter().filter_map(|it| self.section("", self.line(it), it, &form)).collect())
+    }
+
+    /// Passes each key to `read`, and records its failures. Returns whether there were none.
+    pub fn read_fields(&mut self, section: &Section, mut read: impl FnMut(&str, &Field) -> Result) -> bool {
+        let before = self.mistakes.len();
+        for (key, field) in &section.fields {
+            self.check(field.line, read(key, field));
+        }
+        self.mistakes.len() == before
+    }
+
+    pub fn check<T>(&mut self, line: usize, result: Result<T>) -> Option<T> {
+        result.map_err(|failure| self.refuse(line, failure)).ok()
+    }
+
+    pub fn refuse(&mut self, line: usize, failure: Failure) {
+        self.mistakes.push((line, at(self.path, line, failure)));
+    }
+
+    /// The mistakes in the order of their lines.
+    pub fn into_mistakes(mut self) -> Vec<Failure> {
+        self.mistakes.lean_sort_by_key(|it| it.0);
+        self.mistakes.into_iter().map(|it| it.1).collect()
+    }
+
+    fn line<T>(&self, item: &Spanned<T>) -> usize {
+        1 + self.line_ends.partition_point(|end| *end < item.span().start)
+    }
+
+    fn table<'v>(&mut self, value: &'v Spanned<DeValue<'a>>, form: &str) -> Option<&'v DeTable<'a>> {
+        self.check(self.line(value), value.get_ref().as_table().ok_or_else(|| wrong_form(form)))
+    }
+
+    fn section(
+        &mut self,
+        name: &str,
+        line: usize,
+        value: &Spanned<DeValue<'a>>,
+        form: &str,
+    ) -> Option<Section> {
+        let (table, before) = (self.table(value, form)?, self.mistakes.len());
+        let mut section = Section { name: name.into(), line, fields: SortedMap::new() };
+        self.flatten("", table, &mut section.fields);
+        (self.mistakes.len() == before).then_some(section)
+    }
+
+    /// Joins the names of nested tables, which is how TOML reads `retention.ms`.
+    fn flatten(&mut self, prefix: &str, table: &DeTable<'a>, fields: &mut SortedMap<String, Field>) {
+        for (key, value) in table {
+            let (line, key) = (self.line(key), format!("{prefix}{}", key.get_ref()));
+            let is_heading = self.text.get(value.span()).is_some_and(|it| it.starts_with('['));
+            let values: Option<Vec<_>> = match value.get_ref() {
+                DeValue::Table(inner) if is_heading || inner.is_empty() => {
+                    let hint = "Put a name with dots in quotes, as in [topics.\"orders.eu\"]. Settings need no heading.";
+                    self.refuse(line, Failure::usage("a section cannot have sections of its own").hint(hint));
+                    continue;
+                }
+                DeValue::Table(inner) => {
+                    self.flatten(&format!("{key}."), inner, fields);
+                    continue;
+                }
+                DeValue::Array(values) => values.iter().map(|it| as_text(it.get_ref())).collect(),
+                value => as_text(value).map(|it| vec![it]),
+            };
+            match values.map(|values| fields.insert(key.clone(), Field { line, values })) {
+                Some(None) => {}
+                Some(Some(_)) => self.refuse(line, Failure::usage(format!("{key} is given twice"))),
+                None => self.refuse(line, Failure::usage(format!("put the value of {key} in quotes"))),
+            }
+        }
+    }
+}
+
+fn wrong_form(form: &str) -> Failure {
+    Failure::usage(format!("expected a section of the form {form}"))
+}
+
+fn as_text(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(it) => Some(i128::from_str_radix(it.as_str(), it.radix()).ok()?.to_string()),
+        DeValue::Float(it) => Some(it.as_str().parse::<f64>().ok()?.to_string()),
+        DeValue::Boolean(flag) => Some(flag.to_string()),
+        _ => None,
+    }
+}

@@ -1,0 +1,324 @@
+//! The set-up that a file describes, and the checks that need no cluster.
+
+use std::{env, os::unix::ffi::OsStrExt, path::Path, str::FromStr};
+
+use ottla_cli_base::{acl_warnings::never_matches, units};
+use ottla_client::admin::{Acl, QuotaEntity};
+use ottla_lean::{SortedMap, SortedSet};
+
+use super::{
+    document::{Document, Field, Lines, Section, at, unknown_key},
+    settings::Wanted,
+};
+use crate::{
+    acl,
+    failure::{Failure, Result},
+    grant, home,
+    password::{self, PasswordError},
+    position::Position,
+    queue::create::{LETTERS_TOPIC, OFFSET_RESET, is_of_group, start_of},
+    quota,
+    terminal::{self, note},
+    text::{self, Fallback},
+    user::warn_of_prefix,
+};
+
+const FILE_MIB_MAX: u64 = 16;
+const ACL_KEYS: &[&str] = &[
+    "user",
+    "principal",
+    "topic",
+    "group",
+    "transactional-id",
+    "cluster",
+    "prefixed",
+    "operation",
+    "producer",
+    "consumer",
+    "deny",
+    "host",
+];
+
+/// The contents of a file.
+#[derive(Default)]
+pub struct Setup {
+    /// Includes the topics that only a queue names.
+    pub topics: SortedMap<String, Topic>,
+    pub queues: SortedMap<String, Queue>,
+    pub users: Vec<User>,
+    /// Each with its line. `None` if the file does not mention ACLs.
+    pub acls: Option<SortedMap<Acl, usize>>,
+    pub quotas: SortedMap<QuotaEntity, Quota>,
+}
+
+#[derive(Default)]
+pub struct Topic {
+    pub lines: Lines,
+    pub partitions: Option<i32>,
+    pub replicas: Option<i16>,
+    pub settings: Wanted,
+}
+
+pub struct Queue {
+    pub lines: Lines,
+    pub topics: SortedSet<String>,
+    pub start: Position,
+    pub settings: Wanted,
+}
+
+pub struct User {
+    pub name: String,
+    pub lines: Lines,
+    /// Only a dry run can lack it.
+    pub password: Option<String>,
+}
+
+pub struct Quota {
+    pub lines: Lines,
+    pub values: SortedMap<String, f64>,
+}
+
+/// Returns the set-up, and all mistakes in the file.
+pub fn read(path: &Path, needs_passwords: bool) -> Result<(Setup, Vec<Failure>)> {
+    let text = text::read_up_to(path, Fallback::Refuse, FILE_MIB_MAX)?;
+    let mut document = Document::parse(path, &text, &["topics", "queues", "users", "acls", "quotas"])?;
+    let mut setup = Setup::default();
+    for section in document.named("topics") {
+        setup.add_topic(&section, &mut document);
+    }
+    for section in document.named("queues") {
+        setup.add_queue(&section, &mut document);
+    }
+    for section in document.named("users") {
+        setup.add_user(&section, needs_passwords, &mut document);
+    }
+    setup.acls =
+        document.listed("acls").map(|all| all.iter().flat_map(|it| acls(it, &mut document)).collect());
+    for section in document.listed("quotas").unwrap_or_default() {
+        setup.add_quota(&section, &mut document);
+    }
+    let mut names = SortedMap::new();
+    for (name, topic) in &setup.topics {
+        if let Some(other) = names.insert(name.replace('.', "_"), name) {
+            let message =
+                format!("the topics {name} and {other} collide, because brokers treat . and _ as equal");
+            document.refuse(topic.lines.section, Failure::usage(message));
+        }
+    }
+    Ok((setup, document.into_mistakes()))
+}
+
+impl Setup {
+    fn add_topic(&mut self, section: &Section, document: &mut Document<'_>) {
+        let mut topic = Topic { lines: section.lines(), ..Topic::default() };
+        topic.settings.resets_others = true;
+        document.read_fields(section, |key, field| {
+            match key {
+                "partitions" => topic.partitions = Some(count(key, field)?),
+                "replicas" => topic.replicas = Some(count(key, field)?),
+                _ if key.starts_with("replication") || !(key.contains('.') || key == "preallocate") => {
+                    return Err(unknown_key(
+                        key,
+                        &["partitions", "replicas", "and settings such as retention.ms"],
+                    ));
+                }
+                _ => drop(topic.settings.given.insert(key.into(), setting(key, field)?)),
+            }
+            Ok(())
+        });
+        self.topics.insert(section.name.clone(), topic);
+    }
+
+    fn add_queue(&mut self, section: &Section, document: &mut Document<'_>) {
+        let (name, lines) = (&section.name, section.lines());
+        let (mut topics, mut start) = (SortedSet::from([name.clone()]), Position::Beginning);
+        let mut settings = Wanted::of_queue(name);
+        document.read_fields(section, |key, field| {
+            match key {
+                "topic" => topics = field.values.iter().cloned().collect(),
+                _ if is_of_group(key) => drop(settings.given.insert(key.into(), setting(key, field)?)),
+                _ => {
+                    return Err(Failure::usage(format!("a queue has no key {key}")).hint(
+                        "It takes topic, and the settings of a share group. Those of its topic belong in [topics.NAME].",
+                    ));
+                }
+            }
+            if key == OFFSET_RESET {
+                start = start_of(&field.single(key)?)?;
+            }
+            Ok(())
+        });
+        let letters = settings.of_new().remove(LETTERS_TOPIC).unwrap_or_default();
+        if topics.is_empty() || letters.is_empty() || topics.contains(&letters) {
+            let message = "a queue needs a topic for its jobs, and another for its dead letters";
+            return document.refuse(section.line, Failure::usage(message));
+        }
+        for topic in topics.iter().chain([&letters]) {
+            let implied = || Topic { lines: lines.clone(), ..Topic::default() };
+            let wanted = &mut self.topics.entry(topic.clone()).or_insert_with(implied).settings;
+            if *topic == letters { wanted.hold_dead_letters() } else { wanted.hold_jobs() }
+        }
+        self.queues.insert(name.clone(), Queue { lines, topics, start, settings });
+    }
+
+    fn add_user(&mut self, section: &Section, needs_password: bool, document: &mut Document<'_>) {
+        let (name, path) = (section.name.clone(), document.path);
+        if name.is_empty() || name.contains(terminal::is_unsafe) {
+            return document
+                .refuse(section.line, Failure::usage("a user needs a name without control characters"));
+        }
+        warn_of_prefix(&name);
+        let (line, password) = match Vec::from_iter(section.fields.iter().map(|(key, it)| (&**key, it)))[..] {
+            [(key @ "password.env", it)] => {
+                (it.line, it.single(key).and_then(|it| password_in_variable(&it)))
+            }
+            [(key @ "password.file", it)] => {
+                (it.line, it.single(key).and_then(|it| password_in_file(&it, path)))
+            }
+            _ => {
+                let failure = Failure::usage("a user has exactly one key: password.env or password.file");
+                return document
+                    .refuse(section.line, failure.hint("The password itself never belongs in this file."));
+            }
+        };
+        let password = match password {
+            Err(failure) if !needs_password => {
+                note(&format!(
+                    "warning: {}. Only a dry run works without it.",
+                    at(path, line, failure).message
+                ));
+                None
+            }
+            password => document.check(line, password),
+        };
+        self.users.push(User { name, lines: section.lines(), password });
+    }
+
+    fn add_quota(&mut self, section: &Section, document: &mut Document<'_>) {
+        let (mut clients, mut values) = (quota::Clients::default(), SortedMap::new());
+        let is_valid = document.read_fields(section, |key, field| {
+            match key {
+                _ if section.fields.contains_key(&format!("default-{key}")) => {
+                    return Err(Failure::usage(format!("give either {key} or default-{key}")));
+                }
+                "user" => clients.user = Some(field.single(key)?),
+                "client-id" => clients.client_id = Some(field.single(key)?),
+                "ip" => clients.ip = Some(field.single(key)?),
+                "default-user" => clients.default_user = field.flag(key)?,
+                "default-client-id" => clients.default_client_id = field.flag(key)?,
+                "default-ip" => clients.default_ip = field.flag(key)?,
+                _ if key.ends_with("_rate") || key.ends_with("_percentage") => {
+                    values.extend([
+                        quota::quota(&format!("{key}={}", field.single(key)?)).map_err(Failure::usage)?
+                    ]);
+                }
+                _ => {
+                    let known = [
+                        "user",
+                        "client-id",
+                        "ip",
+                        "default-user",
+                        "default-client-id",
+                        "default-ip",
+                        "and quotas such as producer_byte_rate",
+                    ];
+                    return Err(unknown_key(key, &known));
+                }
+            }
+            Ok(())
+        });
+        if !is_valid {
+            return;
+        }
+        let entity = clients.entity();
+        if entity.names.is_empty() {
+            let message = "name the clients with user, client-id, ip, or one of their defaults";
+            document.refuse(section.line, Failure::usage(message));
+        } else if let Some(other) = self.quotas.insert(entity, Quota { lines: section.lines(), values }) {
+            let message = format!("line {} already has the quotas of these clients", other.lines.section);
+            document.refuse(section.line, Failure::usage(message));
+        }
+    }
+}
+
+/// The keys are the flags of `ottla acl add`.
+fn acls(section: &Section, document: &mut Document<'_>) -> Vec<(Acl, usize)> {
+    let mut flags = acl::Flags::default();
+    let is_valid = document.read_fields(section, |key, field| {
+        let values = field.values.clone();
+        match key {
+            _ if values.iter().any(String::is_empty) => {
+                return Err(Failure::usage(format!("{key} is empty")));
+            }
+            "principal" if values.iter().any(|it| !it.contains(':')) => {
+                return Err(Failure::usage("a principal begins with its type, as in User:shop"));
+            }
+            "user" => flags.user = values,
+            "principal" => flags.principal = values,
+            "topic" => flags.topic = values,
+            "group" => flags.group = values,
+            "transactional-id" => flags.transactional_id = values,
+            "cluster" => flags.cluster = field.flag(key)?,
+            "prefixed" => flags.prefixed = field.flag(key)?,
+            "operation" => {
+                flags.operation = values.iter().map(|it| acl::operation(it)).collect::<Result<_>>()?
+            }
+            "producer" => flags.producer = field.flag(key)?,
+            "consumer" => flags.consumer = field.flag(key)?,
+            "deny" => flags.deny = field.flag(key)?,
+            "host" => flags.host = Some(field.single(key)?),
+            _ => return Err(unknown_key(key, ACL_KEYS)),
+        }
+        Ok(())
+    });
+    if !is_valid {
+        return Vec::new();
+    }
+    for topic in &flags.topic {
+        document.check(section.line, grant::check_mqtt_filter(topic, flags.prefixed));
+    }
+    let acls = flags.new_acls().map_err(|it| it.hint(format!("The keys are {}.", ACL_KEYS.join(", "))));
+    let acls = document.check(section.line, acls).unwrap_or_default();
+    for flaw in SortedSet::from_iter(acls.iter().filter_map(never_matches)) {
+        note(&format!("warning: {}:{}: {flaw}.", document.path.display(), section.line));
+    }
+    acls.into_iter().map(|it| (it, section.line)).collect()
+}
+
+fn count<T: Default + FromStr + Ord>(key: &str, field: &Field) -> Result<T> {
+    let count = field.single(key)?.parse().ok().filter(|it: &T| *it > T::default());
+    count.ok_or_else(|| Failure::usage(format!("{key} must be a positive whole number")))
+}
+
+fn setting(key: &str, field: &Field) -> Result<String> {
+    let value = field.values.join(",");
+    units::plain(key, value.trim())
+        .map(String::from)
+        .map_err(|demand| Failure::usage(format!("{key} {demand}")))
+}
+
+fn password_in_variable(name: &str) -> Result<String> {
+    // Another text may be the password itself.
+    let is_usual = name.chars().all(|it| matches!(it, 'A'..='Z' | '0'..='9' | '_')) && name.contains('_');
+    let shown = if is_usual { name } else { "of password.env" };
+    let value =
+        env::var_os(name).ok_or_else(|| Failure::usage(format!("the variable {shown} is not set")))?;
+    checked_password(value.as_bytes())
+}
+
+/// A relative path starts at the directory of `setup`.
+fn password_in_file(name: &str, setup: &Path) -> Result<String> {
+    let path = home::at_home(Path::new(name)).unwrap_or_else(|| setup.with_file_name("").join(name));
+    if matches!(path.try_exists(), Ok(false)) {
+        return Err(Failure::usage("the file of password.file does not exist")
+            .hint(format!("A relative path starts at the directory of {}.", setup.display())));
+    }
+    checked_password(text::read_file(&path, Fallback::Refuse)?.trim_end_matches(['\r', '\n']).as_bytes())
+}
+
+fn checked_password(line: &[u8]) -> Result<String> {
+    password::check(line).map_err(|error| match error {
+        PasswordError::None => Failure::usage("the password is empty"),
+        error => Failure::usage(error),
+    })
+}

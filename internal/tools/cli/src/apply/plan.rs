@@ -1,0 +1,383 @@
+//! Compares a file with a cluster. It changes nothing, and asks only about the kinds of object that the file has.
+
+use std::path::Path;
+
+use futures_util::{StreamExt, stream};
+use ottla_client::{
+    Admin, ErrorKind, KafkaBuilder,
+    admin::{
+        Acl, AclFilter, AclPermission, AclResourceType, ConfigChanges, ConfigDescription, ConfigResource,
+        NewTopic, QuotaChanges, QuotaEntity, ScramMechanism, TopicDescription, UserDescription,
+    },
+    config::Sasl,
+};
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
+
+use super::{
+    document::{Lines, at},
+    file::{Queue, Quota, Setup, Topic, User},
+    settings::{self, DESCRIPTIONS_MAX, Settings, Wanted},
+    step::{Action, Change, Request, Stage, Step},
+};
+use crate::{
+    acl,
+    context::Context,
+    failure::{Exit, Failure, Result},
+    lookup::{self, ORDER_VIEW},
+    queue::create::WORK_QUEUE,
+    terminal::note,
+    user::MECHANISMS,
+};
+
+const LOGINS_IN_FLIGHT_MAX: usize = 4;
+
+/// Reports conflicts between the file and the cluster to `context`, and goes on.
+pub struct Planner<'a> {
+    pub admin: &'a Admin,
+    pub context: &'a Context,
+    pub path: &'a Path,
+    pub remove_acls: bool,
+    pub set_passwords: bool,
+}
+
+impl Planner<'_> {
+    /// The steps in their order.
+    pub async fn plan(&self, setup: &Setup) -> Result<Vec<Step>> {
+        let mut steps = self.topics(&setup.topics).await?;
+        for (name, queue) in &setup.queues {
+            steps.extend(self.report(queue.lines.section, self.queue(name, queue).await)?);
+        }
+        if let Some(line) = setup.quotas.values().map(|it| it.lines.section).min() {
+            steps.extend(self.report(line, self.quotas(&setup.quotas).await)?);
+        }
+        if let Some(line) = setup.users.iter().map(|it| it.lines.section).min() {
+            steps.extend(self.report(line, self.users(&setup.users).await)?);
+        }
+        if let Some(acls) = &setup.acls {
+            steps.extend(self.report(acls.values().copied().min().unwrap_or(1), self.acls(acls).await)?);
+        }
+        steps.lean_sort_by_key(|it| (it.stage, it.lines.section));
+        Ok(steps)
+    }
+
+    /// Fails only if the cluster does not answer, because each further question would wait as long.
+    fn report(&self, line: usize, steps: Result<Vec<Step>>) -> Result<Vec<Step>> {
+        match steps {
+            Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
+            steps => Ok(self.context.check(steps.map_err(|it| at(self.path, line, it))).unwrap_or_default()),
+        }
+    }
+
+    async fn topics(&self, topics: &SortedMap<String, Topic>) -> Result<Vec<Step>> {
+        let brokers = self.admin.describe_cluster().await?.brokers.len();
+        let views = SortedSet::from_iter(topics.values().filter_map(|it| it.settings.given.get(ORDER_VIEW)));
+        let mut topics = Vec::from_iter(topics);
+        topics.lean_sort_by_key(|(name, _)| (views.contains(name), *name));
+        let (mut steps, mut touched_views) = (Vec::new(), SortedSet::new());
+        for topics in topics.chunks(DESCRIPTIONS_MAX) {
+            let described = self.admin.describe_topics(topics.iter().map(|it| it.0)).await?;
+            let configs =
+                self.admin.describe_configs(topics.iter().map(|it| ConfigResource::topic(it.0))).await?;
+            for (&(name, topic), ((_, described), (_, config))) in
+                topics.iter().zip(described.into_iter().zip(configs))
+            {
+                let planned = match (described, config) {
+                    (Err(error), _) if error.kind() == ErrorKind::UnknownTopic => {
+                        Ok(match views.contains(&name) {
+                            true => vec![configure_view(
+                                name,
+                                topic,
+                                &topic.settings.of_new_view(),
+                                additions("topic", name, &topic.settings.given),
+                            )],
+                            false => vec![create(name, topic)],
+                        })
+                    }
+                    (Err(error), _) | (_, Err(error)) => Err(error.into()),
+                    (Ok(described), Ok(config)) => Ok(self.alter(topic, &described, &config, brokers)),
+                };
+                let mut planned = self.report(topic.lines.section, planned)?;
+                if !planned.is_empty() {
+                    touched_views.extend(topic.settings.given.get(ORDER_VIEW).cloned());
+                }
+                if touched_views.contains(name) && planned.iter().all(|it| it.stage != Stage::Views) {
+                    planned.push(configure_view(name, topic, &topic.settings.given, Vec::new()));
+                }
+                steps.extend(planned);
+            }
+        }
+        Ok(steps)
+    }
+
+    fn alter(
+        &self,
+        topic: &Topic,
+        present: &TopicDescription,
+        config: &ConfigDescription,
+        brokers: usize,
+    ) -> Vec<Step> {
+        let (name, count, lines) = (&present.name, present.partitions.len() as i32, &topic.lines);
+        let (request, changes) =
+            configure(ConfigResource::topic(name), "topic", name, &topic.settings, config);
+        let mut steps = Vec::new();
+        if !changes.is_empty() {
+            steps.push(Step { stage: Stage::Topics, lines: lines.clone(), request, changes });
+        }
+        match topic.partitions {
+            Some(total) if total < count => {
+                let message = format!("topic {name} has {count} partitions, and the number can only grow");
+                self.context.fail(lines.locate(self.path, Failure::usage(message)));
+            }
+            Some(total) if total > count => steps.push(Step {
+                stage: Stage::Partitions,
+                lines: lines.clone(),
+                request: Request::Grow(name.clone(), total),
+                changes: vec![Change::of_value(
+                    "topic",
+                    name,
+                    "partitions",
+                    Some(count.to_string()),
+                    Some(total.to_string()),
+                )],
+            }),
+            _ => {}
+        }
+        // Ottla lowers the number to that of its brokers.
+        if let (Some(wanted), Some(actual)) =
+            (topic.replicas, present.partitions.iter().map(|it| it.replicas.len()).min())
+            && ![wanted as usize, brokers.min(wanted as usize)].contains(&actual)
+        {
+            note(&format!(
+                "warning: topic {name} keeps its number of replicas: {actual}. On Apache Kafka, `ottla topic alter {name} --replicas {wanted}` changes it."
+            ));
+        }
+        steps
+    }
+
+    async fn queue(&self, name: &str, queue: &Queue) -> Result<Vec<Step>> {
+        let group = ConfigResource::group(name);
+        let config = match self.admin.describe_configs([group.clone()]).await?.remove(0).1 {
+            Ok(config) if config.get(WORK_QUEUE).is_some() => config,
+            Err(error) if error.code_name() != Some("INVALID_REQUEST") => return Err(error.into()),
+            _ => return Err(Failure::other("queues need brokers of Ottla that are newer than 0.3")),
+        };
+        let begun = SortedSet::from_iter(lookup::queue_topics(self.admin, name).await?);
+        for topic in begun.difference(&queue.topics) {
+            note(&format!("warning: queue {name} also reads topic {topic}, and keeps its jobs there."));
+        }
+        let (request, mut changes) = configure(group, "queue", name, &queue.settings, &config);
+        if begun.is_empty() && settings::own(&config).is_empty() {
+            changes = additions("queue", name, &queue.settings.given);
+        }
+        let mut steps =
+            vec![Step { stage: Stage::QueueSettings, lines: queue.lines.clone(), request, changes }];
+        steps.retain(|it| !it.changes.is_empty());
+        steps.extend(queue.topics.difference(&begun).map(|topic| Step {
+            stage: Stage::QueueStarts,
+            lines: queue.lines.clone(),
+            request: Request::StartQueue { queue: name.into(), topic: topic.clone(), start: queue.start },
+            changes: vec![Change::of_value("queue", name, "topic", None, Some(topic.clone()))],
+        }));
+        Ok(steps)
+    }
+
+    async fn quotas(&self, quotas: &SortedMap<QuotaEntity, Quota>) -> Result<Vec<Step>> {
+        let present = self.admin.describe_quotas(QuotaEntity::new()).await?;
+        let mut present = SortedMap::from_iter(present.into_iter().map(|it| (it.entity, it.values)));
+        let mut steps = Vec::new();
+        for (entity, Quota { lines, values }) in quotas {
+            let old = present.remove(entity).unwrap_or_default();
+            let (mut request, mut changes) = (QuotaChanges::of(entity.clone()), Vec::new());
+            for key in SortedSet::from_iter(old.keys().chain(values.keys())) {
+                let (old, new) = (old.get(key), values.get(key));
+                request = match new {
+                    _ if old == new => continue,
+                    Some(value) => request.set(key, *value),
+                    None => request.delete(key),
+                };
+                changes.push(Change::of_value(
+                    "quota",
+                    entity,
+                    key,
+                    old.map(f64::to_string),
+                    new.map(f64::to_string),
+                ));
+            }
+            steps.push(Step {
+                stage: Stage::Quotas,
+                lines: lines.clone(),
+                request: Request::SetQuotas(request),
+                changes,
+            });
+        }
+        steps.retain(|it| !it.changes.is_empty());
+        Ok(steps)
+    }
+
+    async fn users(&self, users: &[User]) -> Result<Vec<Step>> {
+        let present = self.admin.list_users().await?;
+        let present = SortedMap::from_iter(present.into_iter().map(|it| (it.name.clone(), it)));
+        let logins = stream::iter(users).map(|user| self.has_password(user, present.get(&user.name)));
+        let mut logins = logins.buffered(LOGINS_IN_FLIGHT_MAX).zip(stream::iter(users));
+        let (mut steps, mut untried) = (Vec::new(), 0);
+        while let Some((has_password, User { name, lines, password })) = logins.next().await {
+            let (has_password, present) = (has_password?, present.get(name));
+            untried += usize::from(has_password.is_none() && password.is_some());
+            let mut mechanisms = Vec::from(MECHANISMS.map(|it| it.0));
+            if let Some(present) = present.filter(|_| has_password != Some(false)) {
+                // An interrupted run may have set only one.
+                mechanisms
+                    .retain(|wanted| present.credentials.iter().all(|it| it.mechanism != Some(*wanted)));
+            }
+            let is_own = self.context.user().as_ref() == Some(name);
+            let change = match (present, &mechanisms[..]) {
+                (_, []) => continue,
+                (None, _) => Change::new(Action::Add, "user", name),
+                (_, [missing]) => {
+                    let missing = MECHANISMS.iter().find(|it| it.0 == *missing).map(|it| it.1.to_owned());
+                    Change::of_value("user", name, "mechanism", None, missing)
+                }
+                _ => Change::of_value("user", name, "password", None, None)
+                    .with_risk(is_own.then_some("you log in as this user")),
+            };
+            steps.push(Step {
+                stage: if is_own { Stage::OwnPassword } else { Stage::Users },
+                lines: lines.clone(),
+                request: Request::SetPassword {
+                    user: name.clone(),
+                    password: password.clone().unwrap_or_default(),
+                    mechanisms,
+                },
+                changes: vec![change],
+            });
+        }
+        if untried > 0 {
+            note(
+                "Existing users keep their passwords, because this listener cannot check them with SCRAM. --set-passwords sets them.",
+            );
+        }
+        Ok(steps)
+    }
+
+    /// No broker reveals a password, so this logs in as the user. `None` if that is not possible.
+    async fn has_password(&self, user: &User, present: Option<&UserDescription>) -> Result<Option<bool>> {
+        let Some(present) = present.filter(|_| !self.set_passwords) else { return Ok(Some(false)) };
+        let has_sasl =
+            self.context.property("security.protocol").is_some_and(|it| it.to_uppercase().contains("SASL"));
+        let Some(password) = user.password.as_ref().filter(|_| has_sasl) else { return Ok(None) };
+        let mut verdict = None;
+        for mechanism in present.credentials.iter().filter_map(|it| it.mechanism) {
+            let login = match mechanism {
+                ScramMechanism::Sha256 => Sasl::scram_sha_256(&user.name, password),
+                _ => Sasl::scram_sha_512(&user.name, password),
+            };
+            match KafkaBuilder::from(self.context.config(&[], &[])?.with_sasl(login)).connect().await {
+                Ok(_) => verdict = Some(true),
+                Err(error) if error.kind() != ErrorKind::Auth => return Err(error.into()),
+                Err(error) if error.to_string().contains("refused the credentials") => {
+                    return Ok(Some(false));
+                }
+                // The listener does not offer this mechanism.
+                Err(_) => {}
+            }
+        }
+        Ok(verdict)
+    }
+
+    async fn acls(&self, wanted: &SortedMap<Acl, usize>) -> Result<Vec<Step>> {
+        let own = self.context.user().map(|it| format!("User:{it}"));
+        let (mut missing, mut extra) = (wanted.clone(), SortedMap::<_, Vec<_>>::new());
+        for stored in self.admin.describe_acls(AclFilter::all()).await? {
+            // No file could keep such an ACL, so its absence is no request to remove it.
+            let Some(acl) = acl::as_added(&stored) else { continue };
+            missing.remove(&acl);
+            let stage = match acl.permission {
+                _ if wanted.contains_key(&acl) => continue,
+                AclPermission::Deny => Stage::RemoveDenials,
+                _ if own.as_ref() == Some(&acl.principal) => Stage::RemoveOwnGrants,
+                _ => Stage::RemoveGrants,
+            };
+            extra.entry(stage).or_default().push(stored);
+        }
+        // The first ACL for the cluster can lock this command out, so all of them begin the first request.
+        let is_of_cluster = |acl: &Acl| acl.resource_type == AclResourceType::Cluster;
+        let (mut denials, grants): (Vec<_>, _) = missing
+            .into_iter()
+            .partition(|(acl, _)| acl.permission == AclPermission::Deny || is_of_cluster(acl));
+        denials.lean_sort_by_key(|(acl, line)| (!is_of_cluster(acl), *line));
+        let mut steps = Vec::new();
+        for (stage, acls) in [(Stage::AddDenials, denials), (Stage::AddGrants, grants)] {
+            let changes =
+                acls.iter().map(|it| Change::new(Action::Add, "acl", acl::in_words(&it.0))).collect();
+            steps.push(Step { stage, lines: Lines::default(), request: Request::AddAcls(acls), changes });
+        }
+        steps.retain(|it| !it.changes.is_empty());
+        if !self.remove_acls && !extra.is_empty() {
+            let count: usize = extra.values().map(Vec::len).sum();
+            note(&format!(
+                "ACLs that are not in the file: {count}. They stay, unless you add --remove-acls."
+            ));
+            return Ok(steps);
+        }
+        for (stage, acls) in extra {
+            let risk = Some(if stage == Stage::RemoveOwnGrants {
+                "you log in as this user"
+            } else {
+                "not in the file"
+            });
+            let changes = acls
+                .iter()
+                .map(|it| Change::new(Action::Remove, "acl", acl::in_words(it)).with_risk(risk))
+                .collect();
+            steps.push(Step { stage, lines: Lines::default(), request: Request::RemoveAcls(acls), changes });
+        }
+        Ok(steps)
+    }
+}
+
+fn create(name: &str, topic: &Topic) -> Step {
+    let new = topic.partitions.into_iter().fold(NewTopic::new(name), NewTopic::partitions);
+    let new = topic.replicas.into_iter().fold(new, NewTopic::replication_factor);
+    let new = topic.settings.of_new().into_iter().fold(new, |new, (key, value)| new.setting(key, value));
+    let mut shown = topic.settings.given.clone();
+    shown.extend(topic.partitions.map(|it| ("partitions".to_owned(), it.to_string())));
+    shown.extend(topic.replicas.map(|it| ("replicas".to_owned(), it.to_string())));
+    let (request, changes) = (Request::CreateTopic(name.into(), new), additions("topic", name, &shown));
+    Step { stage: Stage::Topics, lines: topic.lines.clone(), request, changes }
+}
+
+/// Sets values after the view has followed its topic.
+fn configure_view(name: &str, view: &Topic, settings: &Settings, changes: Vec<Change>) -> Step {
+    let none = ConfigChanges::of(ConfigResource::topic(name));
+    let request = settings.iter().fold(none, |all, (key, value)| all.set(key, value));
+    Step { stage: Stage::Views, lines: view.lines.clone(), request: Request::Configure(request), changes }
+}
+
+/// All settings change in one request, because a mix of old and new values can delete records.
+fn configure(
+    resource: ConfigResource,
+    kind: &'static str,
+    name: &str,
+    wanted: &Wanted,
+    present: &ConfigDescription,
+) -> (Request, Vec<Change>) {
+    let (mut request, mut changes) = (ConfigChanges::of(resource), Vec::new());
+    for (key, new) in wanted.differences(present) {
+        request = match &new {
+            Some(value) => request.set(&key, value),
+            None => request.delete(&key),
+        };
+        let risk = settings::risk(present, &key, new.as_deref());
+        // If both are equal, an inherited value becomes the object's own.
+        let old = settings::value(present, &key).filter(|old| Some(*old) != new.as_deref());
+        changes.push(Change::of_value(kind, name, &key, old.map(String::from), new).with_risk(risk));
+    }
+    (Request::Configure(request), changes)
+}
+
+/// The output for a new object.
+fn additions(kind: &'static str, name: &str, settings: &Settings) -> Vec<Change> {
+    let values =
+        settings.iter().map(|(key, value)| Change::of_value(kind, name, key, None, Some(value.clone())));
+    [Change::new(Action::Add, kind, name)].into_iter().chain(values).collect()
+}
