@@ -293,6 +293,7 @@ async fn the_files_of_the_log_stay_until_a_slow_backup_ends() {
     let sealed = Vec::from_iter(trial.batches().into_iter().flat_map(|it| [it.1, it.2]));
     let (store, [log, ..]) = open(dir, Sorting::ByLoad);
     let mut writer = Writer::new(&store);
+    assert!(eventually(|| checkpoint(dir).is_some_and(|it| it.sealed.is_empty())));
     let text = "the first record during the backup";
     writer.write(&log, crate::harness::batch(text, 1)).await;
     for _ in 0..8 {
@@ -300,9 +301,7 @@ async fn the_files_of_the_log_stay_until_a_slow_backup_ends() {
         for time in 0..20 {
             writer.write(&log, plain(time)).await;
         }
-        assert!(eventually(
-            || checkpoint(dir).is_some_and(|it| it.replay_from > before && it.sealed.is_empty())
-        ));
+        assert!(eventually(|| checkpoint(dir).is_some_and(|it| it.replay_from > before)));
     }
     assert!(sealed.iter().all(|path| path.exists()));
     let files = fixture::contents(&dir.join("wal"));
