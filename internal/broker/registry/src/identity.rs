@@ -45,7 +45,7 @@ impl Schema {
     }
 
     /// The order of references means nothing, and clients differ in it.
-    fn fingerprint(&self, canonical: &[u8]) -> Digest {
+    pub(crate) fn fingerprint(&self, canonical: &[u8]) -> Digest {
         let mut references = Vec::from_iter(&self.references);
         references.lean_sort();
         let mut hash = Context::new(&SHA256);

@@ -18,7 +18,7 @@ pub(crate) struct Candidate {
     pub(crate) schema: Schema,
     pub(crate) identity: Identity,
     pub(crate) is_normalized: bool,
-    /// Why clients could not use it.
+    /// Why clients could not use it. A schema that the registry has already is not checked.
     pub(crate) flaw: Option<String>,
 }
 
@@ -83,18 +83,21 @@ impl Registry {
 
     /// The inner error says why the text is invalid. The parsed form is large, so it does not outlast the turn.
     pub(crate) async fn candidate(
-        &self,
+        self: &Arc<Self>,
         given: &Schema,
         normalize: bool,
     ) -> Result<Result<Candidate, String>, Error> {
         self.check_weight(&given.schema).map_err(|why| invalid(&why))?;
         let turn = self.turn().await?;
         let (mut schema, imports) = (given.clone(), self.imports(given).await?);
+        let registry = self.clone();
         let work = move || {
             let parsed = Definition::parse(schema.schema_type, &schema.schema, &imports)?;
             let (text, canonical, normal_text) =
                 (parsed.text().to_owned(), parsed.canonical(), parsed.normalized());
-            let flaw = parsed.check_new().err();
+            let fingerprint = schema.fingerprint(&canonical);
+            let is_known = registry.index().ids(fingerprint, |it| it.fingerprint).next().is_some();
+            let flaw = if is_known { None } else { parsed.check_new().err() };
             drop(parsed);
             // Qualified names can make the text longer than a schema may be. It then stays as it is.
             let (normal_text, normal) = match Definition::parse(schema.schema_type, &normal_text, &imports) {

@@ -212,7 +212,7 @@ impl Registry {
 
     /// An import keeps the exact text. It can be repeated, and never replaces a schema or a version with another.
     async fn plan_import(
-        &self,
+        self: &Arc<Self>,
         submission: &Submission,
         id: i32,
     ) -> Result<(Version, Vec<SchemaChange>), Error> {

@@ -95,7 +95,6 @@ pub(crate) async fn read(
 ) -> Result<Bytes, Error> {
     let mut start = Instant::now();
     let expected = body.size_hint().exact().map_or(ASSUMED_BYTES, |it| it as usize).min(most);
-    let counted = |length: usize| (COPIES * length).saturating_sub(UNCOUNTED_BYTES);
     let (mut bytes, mut received, mut held, mut large) = (Vec::new(), 0, None, None);
     loop {
         if body.size_hint().lower().saturating_add(received as u64) > most as u64 {
@@ -117,7 +116,7 @@ pub(crate) async fn read(
                 break frame;
             }
         };
-        let Some(frame) = frame else { return Ok(holding(bytes.into(), (held, large))) };
+        let Some(frame) = frame else { break };
         let data = frame.map_err(Error::invalid)?.into_data().unwrap_or_default();
         received += data.len();
         let Some(memory) = memory.filter(|_| received <= most) else { continue };
@@ -135,6 +134,15 @@ pub(crate) async fn read(
         }
         bytes.extend_from_slice(&data);
     }
+    if let Some((held, _)) = &mut held {
+        held.shrink(counted(received));
+    }
+    Ok(holding(bytes.into(), (held, large)))
+}
+
+/// The part of the budget that an ordinary body of this length holds.
+pub(crate) fn counted(length: usize) -> usize {
+    (COPIES * length).saturating_sub(UNCOUNTED_BYTES)
 }
 
 /// Fails for a body that is too slow. Its `last` bytes have arrived at that time.

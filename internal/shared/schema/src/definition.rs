@@ -242,6 +242,14 @@ impl Definition {
         }
     }
 
+    /// The most memory that its patterns take while they check a payload of this size.
+    pub(crate) fn pattern_memory(&self, payload_bytes: usize) -> usize {
+        match &self.0 {
+            Parsed::Json(it) => it.pattern_memory(payload_bytes),
+            Parsed::Avro(_) | Parsed::Protobuf(_) => 0,
+        }
+    }
+
     /// An estimate of its bytes on the heap.
     pub fn memory(&self) -> usize {
         in_its_format!(self.memory())

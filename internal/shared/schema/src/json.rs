@@ -148,6 +148,16 @@ pub(crate) fn compact(text: &str) -> String {
     text
 }
 
+/// Adds to each byte of JSON whether it is in a string.
+pub(crate) fn mark_strings(json: impl Iterator<Item = u8>) -> impl Iterator<Item = (u8, bool)> {
+    let (mut in_string, mut is_escaped) = (false, false);
+    json.map(move |byte| {
+        in_string ^= byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        (byte, in_string)
+    })
+}
+
 /// Control characters, line separators, and characters that change the direction of text.
 fn is_unprintable(char: char) -> bool {
     char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

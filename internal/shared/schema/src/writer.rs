@@ -1,11 +1,11 @@
 //! Turns JSON into a key or value, for the command line and the HTTP API. The caller fetches the schema.
 
-use std::sync::Arc;
+use std::{iter, sync::Arc};
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use crate::{Definition, Format, Part, error::printable, framing::with_id};
+use crate::{Definition, Format, Part, error::printable, framing::with_id, json::mark_strings};
 
 /// Encodes keys or values with one version of a subject.
 #[derive(Debug)]
@@ -20,14 +20,12 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// About the most memory that [`write`](Self::write) takes for this JSON, without the defaults that it adds.
-    pub fn memory_for(json: &str) -> usize {
-        let of_byte = |byte| match byte {
-            b'{' | b'[' => 240,
-            b',' | b':' => 80,
-            _ => 4,
-        };
-        json.bytes().map(of_byte).sum()
+    /// About the most memory that [`write`](Self::write) takes for this JSON, or for the JSON in this string.
+    pub fn memory_for(&self, json: &str) -> usize {
+        // No format has both patterns and defaults that grow a payload.
+        let for_schema = self.definition.pattern_memory(json.len()).max(self.bytes_max);
+        // The caller may take the JSON out of a string, and `payload` may do so again.
+        4 * json.len() + tree_memory(&mut json.bytes(), 2) + for_schema
     }
 
     /// # Errors
@@ -62,5 +60,71 @@ impl Writer {
             }
             _ => Err(why),
         })
+    }
+}
+
+/// The memory of the parsed objects and arrays. The JSON may be inside up to `strings_max` strings. This allocates nothing.
+fn tree_memory(mut json: &mut dyn Iterator<Item = u8>, strings_max: usize) -> usize {
+    let of_byte = |marked| match marked {
+        (b'{' | b'[', false) => 240,
+        (b',' | b':', false) => 80,
+        _ => 0,
+    };
+    match Iterator::find(&mut json, u8::is_ascii_graphic) {
+        Some(first @ (b'{' | b'[')) => mark_strings(iter::once(first).chain(json)).map(of_byte).sum(),
+        Some(b'"') if strings_max > 0 => {
+            tree_memory(&mut iter::from_fn(|| next_unescaped(json)), strings_max - 1)
+        }
+        _ => 0,
+    }
+}
+
+/// Reads a byte of a string. An escaped character that cannot be JSON's punctuation may become a space.
+fn next_unescaped(string: &mut dyn Iterator<Item = u8>) -> Option<u8> {
+    Some(match string.next()? {
+        b'\\' => match string.next()? {
+            byte @ (b'"' | b'\\') => byte,
+            b'u' => {
+                let code = (0..4)
+                    .try_fold(0, |code, _| Some(16 * code + char::from(string.next()?).to_digit(16)?))?;
+                u8::try_from(code).unwrap_or(b' ')
+            }
+            _ => b' ',
+        },
+        byte => byte,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The estimate without the copies of the text.
+    fn added_memory(schema: &str, json: &str) -> usize {
+        let definition = Definition::parse(Format::Json, schema, &[]).unwrap().into();
+        let writer =
+            Writer { part: Part::Value, subject: "s".into(), version: 1, id: 1, definition, bytes_max: 0 };
+        writer.memory_for(json) - 4 * json.len()
+    }
+
+    #[test]
+    fn only_punctuation_that_is_parsed_counts() {
+        let quoted = |json: &str| Value::from(json).to_string();
+        for (json, expected) in
+            [(r#"{"a,":"[{\",:\\","b":[1,2]}"#, 800), ("\u{feff}\n[1]", 240), (r#""1,[2]""#, 0)]
+        {
+            for json in [json.into(), quoted(json), quoted(&quoted(json))] {
+                assert_eq!(added_memory("{}", &json), expected, "{json}");
+            }
+        }
+        assert_eq!(added_memory("{}", r#""\ufeff\u005b1\u002c\u0022,,\u0022]""#), 320);
+    }
+
+    #[test]
+    fn only_a_pattern_that_backtracks_adds_memory() {
+        let long = format!("\"{}\"", "a".repeat(1 << 20));
+        assert_eq!(added_memory(r#"{"pattern":"a"}"#, &long), 0);
+        assert_eq!(added_memory(r#"{"pattern":"(?=a)"}"#, &long), 24 << 20);
+        assert_eq!(added_memory(r#"{"pattern":"(?=a)"}"#, "\"a\""), 576 << 10);
     }
 }

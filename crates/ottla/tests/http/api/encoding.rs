@@ -143,6 +143,33 @@ fn neither_defaults_nor_many_values_take_unbounded_memory() {
     let of = |count| json!({ "json": vec![json!({}); count] });
     assert_refused(&web, &[of(10_000)], 400, "it takes more than");
     assert_refused(&web, &[of(200_000)], 413, "its JSON needs too much memory");
+    let as_text = json!({"json_text": of(200_000)["json"].to_string()});
+    assert_refused(&web, &[as_text], 413, "its JSON needs too much memory");
     assert_refused(&web, &vec![of(1); 1000], 413, "send fewer records");
     send(&web, "t", vec![json!({ "value": of(1) }); 20].into());
+    let commas = json!([{"text": ",".repeat(600_000)}]);
+    send(&web, "t", json!([{"value": {"json": commas}}, {"value": {"json_text": commas.to_string()}}]));
+}
+
+#[test]
+fn the_most_records_fit_the_smallest_budget_or_get_a_final_answer() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "plain", 1, json!({}));
+    create(
+        &web,
+        "t",
+        1,
+        json!({"confluent.value.schema.validation": true, "schema.validation.payload": true}),
+    );
+    let fields = ["a", "b"].map(|name| json!({"name": name, "type": "string", "default": "x".repeat(200)}));
+    register(&web, "t-value", "AVRO", &json!({"type": "record", "name": "R", "fields": fields}).to_string());
+    // Neither the defaults nor the reasons for refusals fit beside these bodies.
+    for value in [json!({"json": {"a": "x".repeat(120)}}), json!("x".repeat(135))] {
+        assert_refused(&web, &vec![value; 10_000], 413, "the request needs too much memory");
+    }
+    for (topic, value) in
+        [("plain", json!("x".repeat(135))), ("t", json!({"json": {"a": "x".repeat(120), "b": ""}}))]
+    {
+        assert_eq!(send(&web, topic, vec![json!({ "value": value }); 10_000].into())[9999]["offset"], 9999);
+    }
 }

@@ -1,6 +1,9 @@
 //! Matches patterns with look-around or back-references. It counts every instruction, because backtracking can take exponential time.
 //!
 //! The parser knows neither construct. Each arrives as a capture group, and a list of [`Group`]s gives its meaning.
+//!
+//! A search records the outcome of each loop at each position, unless it depends on a back-reference. So without
+//! back-references, the work is proportional to the length of the text.
 
 use std::{collections::HashMap, ptr};
 
@@ -9,9 +12,8 @@ use regex_syntax::hir::{Capture, Class, ClassUnicode, Hir, HirKind, Look, Repeti
 
 /// A counted repetition is written out. Each part of the pattern then counts once for each copy.
 const PARTS_MAX: usize = 100_000;
-/// These take 16 MiB. A repetition needs about one for each character that it matches.
-const UNDOS_MAX: usize = 2 << 20;
-const INSTRUCTIONS_PER_STEP: u64 = 8;
+/// The linear engine follows as many positions of its pattern in a step.
+const INSTRUCTIONS_PER_STEP: u64 = 32;
 const UNSET: u32 = u32::MAX;
 
 pub(super) enum Group<'a> {
@@ -29,8 +31,20 @@ pub(super) enum Group<'a> {
 pub(super) struct Program {
     instructions: Vec<Instruction>,
     classes: Vec<ClassUnicode>,
+    loops: Vec<Loop>,
     /// A slot holds a position in the text: an end of a group, or the start of an iteration.
     slots: u16,
+    /// The slots of groups come first.
+    group_slots: u16,
+}
+
+/// The fork of a repetition without an upper bound.
+#[derive(Clone, Copy)]
+struct Loop {
+    first: u16,
+    second: u16,
+    /// The slot of the nearest enclosing iteration that must prove its progress.
+    outer_slot: Option<u16>,
 }
 
 #[derive(Clone, Copy)]
@@ -40,6 +54,7 @@ enum Instruction {
     Look(Look),
     /// Tries the first target, and after a failure the second.
     Fork(u16, u16),
+    Loop(u16),
     Jump(u16),
     Save(u16),
     /// Fails if the position is still the one in this slot.
@@ -73,7 +88,9 @@ impl Program {
                 slots.insert(index, slot);
             }
         }
-        let mut compiler = Compiler { program, groups, slots, classes: HashMap::new(), parts: 0 };
+        program.group_slots = program.slots;
+        let mut compiler =
+            Compiler { program, groups, slots, classes: HashMap::new(), parts: 0, outer_slot: None };
         let outcome = compiler.part(pattern, false).and_then(|()| compiler.push(Instruction::Match));
         *bytes_left = bytes_left.saturating_sub(compiler.parts + compiler.program.memory());
         compiler.program.instructions.shrink_to_fit();
@@ -85,8 +102,10 @@ impl Program {
         u32::try_from(text.len()).ok()?;
         let allowance = steps_max.saturating_mul(INSTRUCTIONS_PER_STEP);
         let slots = vec![UNSET; self.slots.into()];
-        let mut search = Search { program: self, text, slots, undos: Vec::new(), allowance };
-        search.spend(search.slots.len() / 8)?;
+        let outcomes = Outcomes::new(self.loops.len(), text.len());
+        let mut search =
+            Search { program: self, text, slots, undos: Vec::new(), dependent_undos: 0, outcomes, allowance };
+        search.spend(search.slots.len() / 8 + search.outcomes.bits.len() / 64)?;
         let last =
             if matches!(self.instructions[0], Instruction::Look(Look::Start)) { 0 } else { text.len() };
         let mut outcomes =
@@ -95,9 +114,14 @@ impl Program {
         Some((is_match, (allowance - search.allowance).div_ceil(INSTRUCTIONS_PER_STEP)))
     }
 
+    /// The most memory that a search in a text of this length takes.
+    pub fn search_memory(text_bytes: usize) -> usize {
+        undos_max(text_bytes) * size_of::<Undo>() + Outcomes::bytes_max(text_bytes)
+    }
+
     pub fn memory(&self) -> usize {
         let classes: usize = self.classes.iter().map(|it| 64 + size_of_val(it.ranges())).sum();
-        size_of_val(&self.instructions[..]) + classes
+        size_of_val(&self.instructions[..]) + size_of_val(&self.loops[..]) + classes
     }
 
     fn take_slots(&mut self, count: u16) -> Option<u16> {
@@ -113,6 +137,8 @@ struct Compiler<'a> {
     slots: HashMap<usize, u16>,
     classes: HashMap<*const Hir, u16>,
     parts: usize,
+    /// See [`Loop::outer_slot`].
+    outer_slot: Option<u16>,
 }
 
 impl Compiler<'_> {
@@ -173,7 +199,8 @@ impl Compiler<'_> {
         (0..*min).try_for_each(|_| iteration(self))?;
         let slot =
             if max.is_none() && self.may_be_empty(sub) { Some(self.program.take_slots(1)?) } else { None };
-        let mut forks = Vec::new();
+        let (mut forks, outer_slot) = (Vec::new(), self.outer_slot);
+        self.outer_slot = slot.or(outer_slot);
         for _ in 0..max.map_or(1, |max| max - min) {
             forks.push(self.reserve()?);
             self.push_if(slot.map(Instruction::Save))?;
@@ -181,9 +208,15 @@ impl Compiler<'_> {
             self.push_if(slot.map(Instruction::Progress))?;
             self.push_if(max.is_none().then_some(Instruction::Jump(forks[0])))?;
         }
+        self.outer_slot = outer_slot;
         for at in forks {
             let (first, second) = if *greedy { (at + 1, self.end()) } else { (self.end(), at + 1) };
-            self.set(at, Instruction::Fork(first, second));
+            if max.is_some() {
+                self.set(at, Instruction::Fork(first, second));
+            } else {
+                self.set(at, Instruction::Loop(self.program.loops.len() as u16));
+                self.program.loops.push(Loop { first, second, outer_slot });
+            }
         }
         Some(())
     }
@@ -198,8 +231,9 @@ impl Compiler<'_> {
                 self.push_if(slot.map(|it| Instruction::Save(it + u16::from(!is_backward))))
             }
             Group::Around { is_behind, is_negated } => {
-                let start = self.reserve()?;
+                let (start, outer_slot) = (self.reserve()?, self.outer_slot.take());
                 self.part(sub, is_behind)?;
+                self.outer_slot = outer_slot;
                 self.push(Instruction::Match)?;
                 self.set(start, Instruction::Around { is_behind, is_negated, end: self.end() });
                 Some(())
@@ -264,14 +298,61 @@ struct Search<'a> {
     text: &'a str,
     slots: Vec<u32>,
     undos: Vec<Undo>,
+    /// The first undos have led to a back-reference, so their outcomes depend on the groups.
+    dependent_undos: usize,
+    outcomes: Outcomes,
     /// The instructions left.
     allowance: u64,
 }
 
 /// An action after a failure.
+#[derive(Clone, Copy)]
 enum Undo {
-    Resume { next: u16, at: u32 },
-    Restore { slot: u16, at: u32 },
+    Resume {
+        next: u16,
+        at: u32,
+    },
+    Restore {
+        slot: u16,
+        at: u32,
+    },
+    /// A visit of a loop that tries its first or its second target. It also stands for equal visits at `earlier` adjacent
+    /// characters, so that `.*` takes little memory.
+    Visit {
+        /// Twice the index of the loop, plus one for its second target. A further field would make each undo larger.
+        branch: u16,
+        at: u32,
+        earlier: u8,
+    },
+}
+
+/// Two bits for each loop and position: whether the outcome is known, and whether it is a match.
+struct Outcomes {
+    /// It lacks the last loops if they exceed the memory.
+    bits: Vec<u8>,
+    bytes_per_loop: usize,
+}
+
+impl Outcomes {
+    fn new(loops: usize, text_bytes: usize) -> Self {
+        let bytes_per_loop = text_bytes / 4 + 1;
+        Self { bits: vec![0; (loops * bytes_per_loop).min(Self::bytes_max(text_bytes))], bytes_per_loop }
+    }
+
+    fn bytes_max(text_bytes: usize) -> usize {
+        (32 * text_bytes).clamp(64 << 10, 8 << 20)
+    }
+
+    fn get(&self, index: u16, at: usize) -> Option<bool> {
+        let bits = self.bits.get(usize::from(index) * self.bytes_per_loop + at / 4)? >> (at % 4 * 2);
+        (bits & 2 != 0).then_some(bits & 1 != 0)
+    }
+
+    fn set(&mut self, index: u16, at: usize, is_match: bool) {
+        if let Some(bits) = self.bits.get_mut(usize::from(index) * self.bytes_per_loop + at / 4) {
+            *bits |= (2 | u8::from(is_match)) << (at % 4 * 2);
+        }
+    }
 }
 
 impl Search<'_> {
@@ -295,6 +376,23 @@ impl Search<'_> {
                     next = first;
                     continue;
                 }
+                Instruction::Loop(index) => {
+                    let Loop { first, second, outer_slot } = self.program.loops[usize::from(index)];
+                    next = first;
+                    match self.outcomes.get(index, at) {
+                        // The outcome may differ while the enclosing iteration is empty.
+                        _ if outer_slot.is_some_and(|it| self.position(it) == at) => {
+                            self.remember(Undo::Resume { next: second, at: at as u32 })?;
+                            continue;
+                        }
+                        None => {
+                            self.visit(2 * index, at, is_backward)?;
+                            continue;
+                        }
+                        Some(true) => return self.finish_around(base, is_backward).map(|()| true),
+                        Some(false) => None,
+                    }
+                }
                 Instruction::Jump(target) => {
                     next = target;
                     continue;
@@ -306,6 +404,7 @@ impl Search<'_> {
                 }
                 Instruction::Progress(slot) => (self.position(slot) != at).then_some(0),
                 Instruction::Reference(slot) => {
+                    self.dependent_undos = self.undos.len();
                     // In ECMAScript, a group that has not matched is empty.
                     let group = text.get(self.position(slot)..self.position(slot + 1)).unwrap_or_default();
                     self.spend(group.len() / 32)?;
@@ -318,30 +417,83 @@ impl Search<'_> {
                     next = end;
                     (is_match != is_negated).then_some(0)
                 }
-                Instruction::Match => {
-                    // A later failure does not return into a look-around, but it restores the slots.
-                    self.spend((self.undos.len() - base) / 4)?;
-                    self.undos.extract_if(base.., |it| matches!(it, Undo::Resume { .. })).for_each(drop);
+                Instruction::Match if usize::from(next) == self.program.instructions.len() => {
                     return Some(true);
                 }
+                Instruction::Match => return self.finish_around(base, is_backward).map(|()| true),
             };
             match matched_bytes {
                 Some(bytes) => at = if is_backward { at - bytes } else { at + bytes },
-                None if let Some(alternative) = self.backtrack(base) => (next, at) = alternative,
+                None if let Some(alternative) = self.backtrack(base, is_backward)? => {
+                    (next, at) = alternative
+                }
                 None => return Some(false),
             }
         }
     }
 
-    /// Returns the instruction and the position of the latest alternative above `base`.
-    fn backtrack(&mut self, base: usize) -> Option<(u16, usize)> {
+    /// Returns the instruction and the position of the latest alternative above `base`, if there is one.
+    fn backtrack(&mut self, base: usize, is_backward: bool) -> Option<Option<(u16, usize)>> {
         while self.undos.len() > base {
-            match self.undos.pop()? {
-                Undo::Resume { next, at } => return Some((next, at as usize)),
+            let is_independent = self.undos.len() > self.dependent_undos;
+            match self.pop(is_backward)? {
+                Undo::Resume { next, at } => return Some(Some((next, at as usize))),
                 Undo::Restore { slot, at } => self.slots[usize::from(slot)] = at,
+                Undo::Visit { branch, at, .. } if branch % 2 == 0 => {
+                    if is_independent {
+                        self.visit(branch + 1, at as usize, is_backward)?;
+                    }
+                    return Some(Some((self.program.loops[usize::from(branch / 2)].second, at as usize)));
+                }
+                Undo::Visit { branch, at, .. } if is_independent => {
+                    self.outcomes.set(branch / 2, at as usize, false)
+                }
+                Undo::Visit { .. } => {}
             }
         }
-        None
+        Some(None)
+    }
+
+    /// Ends a look-around that has matched. A later failure does not return into it, but restores its groups.
+    fn finish_around(&mut self, base: usize, is_backward: bool) -> Option<()> {
+        let group_slots = self.program.group_slots;
+        let sets_group = |it: &Undo| matches!(it, Undo::Restore { slot, .. } if *slot < group_slots);
+        // A recorded match would skip the instructions that set a group.
+        while self.undos.len() > base.max(self.dependent_undos) && !sets_group(self.undos.last()?) {
+            if let Undo::Visit { branch, at, .. } = self.pop(is_backward)? {
+                self.outcomes.set(branch / 2, at as usize, true);
+            }
+        }
+        self.spend((self.undos.len() - base) / 4)?;
+        self.undos.extract_if(base.., |it| !sets_group(it)).for_each(drop);
+        self.dependent_undos = self.dependent_undos.min(self.undos.len());
+        Some(())
+    }
+
+    fn visit(&mut self, branch: u16, at: usize, is_backward: bool) -> Option<()> {
+        if let Some(Undo::Visit { branch: last_branch, at: last_at, earlier }) = self.undos.last_mut()
+            && *last_branch == branch
+            && *earlier < u8::MAX
+            && *last_at == previous(self.text, at, is_backward)
+        {
+            (*last_at, *earlier) = (at as u32, *earlier + 1);
+            return Some(());
+        }
+        self.remember(Undo::Visit { branch, at: at as u32, earlier: 0 })
+    }
+
+    /// Takes the last undo, or the last of the visits that it stands for.
+    fn pop(&mut self, is_backward: bool) -> Option<Undo> {
+        let last = *self.undos.last()?;
+        if let Some(Undo::Visit { at, earlier, .. }) = self.undos.last_mut()
+            && *earlier > 0
+        {
+            (*at, *earlier) = (previous(self.text, *at as usize, is_backward), *earlier - 1);
+        } else {
+            self.undos.pop();
+            self.dependent_undos = self.dependent_undos.min(self.undos.len());
+        }
+        Some(last)
     }
 
     fn position(&self, slot: u16) -> usize {
@@ -349,13 +501,27 @@ impl Search<'_> {
     }
 
     fn remember(&mut self, undo: Undo) -> Option<()> {
-        (self.undos.len() < UNDOS_MAX).then(|| self.undos.push(undo))
+        (self.undos.len() < undos_max(self.text.len())).then(|| self.undos.push(undo))
     }
 
     fn spend(&mut self, instructions: usize) -> Option<()> {
         self.allowance = self.allowance.checked_sub(instructions as u64)?;
         Some(())
     }
+}
+
+/// They take up to 16 MiB. A repeated group needs a few for each iteration.
+fn undos_max(text_bytes: usize) -> usize {
+    (16 * text_bytes).clamp(64 << 10, 2 << 20)
+}
+
+/// The position one character earlier in the direction of reading.
+fn previous(text: &str, at: usize, is_backward: bool) -> u32 {
+    (if is_backward {
+        text.ceil_char_boundary(at + 1)
+    } else {
+        text.floor_char_boundary(at.saturating_sub(1))
+    }) as u32
 }
 
 fn in_order<T>(mut items: impl DoubleEndedIterator<Item = T>, is_backward: bool) -> impl Iterator<Item = T> {

@@ -24,7 +24,7 @@ use serde_json::{Value, value::RawValue};
 use self::compare::Policy;
 use crate::{
     Difference, Direction, Import, Steps, TooCostly,
-    json::{Json, compact},
+    json::{Json, compact, mark_strings},
 };
 
 /// Limits the parsed form of a record, or of a schema with its references.
@@ -37,6 +37,7 @@ pub(crate) struct Definition {
     text: String,
     title: Option<String>,
     graph: node::Graph,
+    backtracks: bool,
     /// Why the schema is invalid in the draft that its keywords imply.
     flaw: Option<String>,
 }
@@ -58,7 +59,8 @@ impl Definition {
             // Releases up to 0.3 stored such schemas, because they read them as draft 7.
             Err(flaw) => (compile::compile(&documents, false)?, Some(flaw)),
         };
-        Ok(Self { title, graph, flaw, text: compact(text) })
+        let backtracks = graph.patterns.iter().any(pattern::Pattern::backtracks);
+        Ok(Self { title, graph, backtracks, flaw, text: compact(text) })
     }
 
     pub fn check_new(&self) -> Result<(), String> {
@@ -155,6 +157,10 @@ impl Definition {
         self.validate(json.as_bytes()).map(|()| compact(json).into())
     }
 
+    pub fn pattern_memory(&self, payload_bytes: usize) -> usize {
+        if self.backtracks { backtrack::Program::search_memory(payload_bytes) } else { 0 }
+    }
+
     pub fn memory(&self) -> usize {
         self.title.as_ref().map_or(0, String::len) + self.text.len() + self.graph.memory()
     }
@@ -175,10 +181,7 @@ fn count_tree(
     [object, array, separator]: [usize; 3],
     memory: &mut usize,
 ) -> Result<(), String> {
-    let (mut in_string, mut is_escaped) = (false, false);
-    for &byte in bytes {
-        in_string ^= byte == b'"' && !is_escaped;
-        is_escaped = byte == b'\\' && !is_escaped;
+    for (byte, in_string) in mark_strings(bytes.iter().copied()) {
         *memory += match byte {
             _ if in_string => 1,
             b'{' => object,

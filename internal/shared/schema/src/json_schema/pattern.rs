@@ -1,4 +1,4 @@
-//! The regular expressions of a schema. They run in linear time, unless they have look-around or back-references.
+//! The regular expressions of a schema. They run in linear time, unless they have back-references.
 //!
 //! A pattern that is too large to compile, or has unknown syntax, is accepted with a warning. It is not checked, and never
 //! causes the refusal of a record.
@@ -94,6 +94,10 @@ impl Pattern {
             + alphabet.memory()
             + class_bytes;
         done(regex.map_or(TOO_LARGE, |regex| Engine::Linear { regex, alphabet, width }), effort)
+    }
+
+    pub fn backtracks(&self) -> bool {
+        matches!(self.engine, Engine::Backtracking(_))
     }
 
     pub fn why_unchecked(&self) -> Option<&'static str> {
@@ -283,6 +287,9 @@ mod tests {
             (r"^(?:(?=(a))b|a)\1$", "a", "aa"),
             (r"^(?:(a)|b)*\1$", "ab baa", "aba a"),
             ("^(?:(?=a)|b)*a$", "a bba", "b"),
+            (r"(.).*\1", "abcb", "abcd"),
+            (r"(.)(?!.*?\1).", "abca", "aaaa"),
+            (r"(?=.*(.))\1b", "aabb", "aab"),
         ] {
             let pattern = compiled(source);
             assert_eq!(matching.split(' ').find(|it| pattern.verdict(it) != Some(true)), None, "{source}");
@@ -303,20 +310,18 @@ mod tests {
             let count = random.choice(["", "", "", "*", "+?", "?", "{2}", "{1,2}"]).unwrap();
             format!("({first}{}{second}){count}", random.choice(["", "", "|"]).unwrap())
         }
-        let (mut random, mut too_costly) = (fastrand::Rng::with_seed(1), 0);
-        for case in 0..300 {
+        let mut random = fastrand::Rng::with_seed(1);
+        for case in 0..600 {
             let source = source(&mut random, 1 + case % 3);
-            let patterns = ["^X$", "(?=^X$)", "(?<=^X$)"].map(|it| compiled(&it.replace('X', &source)));
-            assert!(patterns.iter().all(|it| it.why_unchecked().is_none()), "{source}");
+            // The second forms use the outcomes that earlier starts have recorded.
+            let forms = [["^X$", "(?=^X$)", "(?<=^X$)"], ["bXa", "(?=Xa)(?<=b)", "(?<=bX)a"]];
+            let patterns = forms[case as usize % 2].map(|it| compiled(&it.replace('X', &source)));
             for length in 0..20 {
-                let text = String::from_iter((0..length % 5).filter_map(|_| random.choice(['a', 'b', 'é'])));
-                let verdicts = patterns.each_ref().map(|it| it.matches(&text, 20_000).0);
-                too_costly += u32::from(verdicts.contains(&None));
-                assert!(verdicts.iter().all(|it| it.is_none() || *it == verdicts[0]), "{source} {text}");
+                let text = String::from_iter((0..length % 7).filter_map(|_| random.choice(['a', 'b', 'é'])));
+                let verdicts = patterns.each_ref().map(|it| it.verdict(&text));
+                assert!(verdicts.iter().all(|it| it.is_some() && *it == verdicts[0]), "{source} {text}");
             }
         }
-        // Nested repetitions of parts that may be empty take exponential time.
-        assert!(too_costly < 60, "{too_costly} of 6,000");
     }
 
     #[test]

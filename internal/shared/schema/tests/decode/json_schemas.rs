@@ -161,16 +161,39 @@ fn an_unchecked_pattern_refuses_nothing() {
 }
 
 #[test]
+fn ordinary_patterns_that_backtrack_judge_long_strings() {
+    for (pattern, repeated, valid_end) in [
+        (r"\w+(?=@)", "a", " b@"),
+        (r"\S+?(?=@)", "é", " b@"),
+        (r"\w{1,255}(?=@)", "a", "@"),
+        (r"(?=.*\d)", "a b", r"\n1"),
+        (r"(?=.*a)(?=.*[A-Z]).{8,}", "é a", r"\nPassword"),
+        (r"(?!.*secret)\d", "a secret", "1"),
+        (r"(?=.*?$)\d", "a", "1"),
+        (r".*\.pdf(?=$)", "a", r"\na.pdf"),
+        (r"(?<=^.*)\d", "aé", "1"),
+        (r"(?<=@.*)\d", "é1", "@1"),
+        (r"(\w*\s?)*(?=@)", "ab ", ".@"),
+        (r"^(?!.*\s+$)(?!.*<.*>).*$", "a < b ", "x"),
+        (r"(\w+) \1", "a", ".b b"),
+    ] {
+        let (schema, text) = (parse(&format!("'pattern':{pattern:?}")), repeated.repeat(5000));
+        assert_eq!(validate(&schema, &format!("'{text}{valid_end}'")), Ok(()), "{pattern}");
+        refused(validate(&schema, &format!("'{text}'")), "expected the pattern");
+    }
+}
+
+#[test]
 fn backtracking_shares_the_steps_of_a_record() {
     let text = |length| format!("'{}'", "a".repeat(length));
-    assert_eq!(validate(&parse("'pattern':'^((?!b).)*$'"), &text(1 << 20)), Ok(()));
-    refused(validate(&parse("'pattern':'^((?=.*$).)*$'"), &text(2000)), "too many steps");
-    let exponential = parse("'items':{'not':{'pattern':'^(?=a)(a+)+b'}}");
+    assert_eq!(validate(&parse("'pattern':'^((?!b).)*$'"), &text(2_200_000)), Ok(()));
+    refused(validate(&parse(r"'pattern':'(.).*\\1b'"), &text(4000)), "too many steps");
+    let exponential = parse(r"'items':{'not':{'pattern':'^(a+)+\\1b'}}");
     let list = |count| format!("[{}]", vec![text(12); count].join(","));
     assert_eq!(validate(&exponential, &list(1)), Ok(()));
-    refused(validate(&exponential, &list(100)), "too many steps");
+    refused(validate(&exponential, &list(300)), "too many steps");
     let names =
-        parse(&format!("'patternProperties':{{'^(?=a)(a+)+b':{{}}}},'properties':{{{}:{{}}}}", text(50)));
+        parse(&format!(r"'patternProperties':{{'^(a+)+\\1b':{{}}}},'properties':{{{}:{{}}}}", text(50)));
     let mut steps = Steps::default();
     steps.take(Steps::MAX - 10_000).unwrap();
     assert_eq!(names.differences(&names, Direction::Backward, &mut steps), Err(TooCostly));

@@ -15,20 +15,29 @@ use serde_json::value::RawValue;
 use super::{
     encode::Encoder,
     input::{self, Input, Parser, in_record},
+    memory::RequestMemory,
     report::Reporter,
 };
-use crate::{
-    memory::{UNCOUNTED_BYTES, reserve},
-    reply::Error,
-};
+use crate::{body::counted, reply::Error};
 
-/// About how much memory the outcome of a record and its part of the response take.
-const OUTCOME_BYTES: usize = 256;
-/// About how much the reason for a refused schema adds.
-const REASON_BYTES: usize = 256;
+/// About how much memory a record takes in the lists of records, indexes and outcomes.
+const LISTS_BYTES: usize = 64;
+/// About the size of its part of the response.
+const ANSWER_BYTES: usize = 96;
+/// The most that the reason for a refused record counts.
+const REASON_BYTES_MAX: usize = 352;
 
-/// The partition and the offset of a record, or why it was not appended.
-pub(super) type Outcome = Result<(usize, Offset), Error>;
+/// The partition and the offset of a record, or why it was not appended. The records of a batch share their error.
+pub(super) type Outcome = Result<(usize, Offset), Arc<Error>>;
+
+/// Writes the JSON of each outcome, with commas, between `start` and `end`.
+pub(super) fn list(start: &str, outcomes: &[Outcome], json: fn(&Outcome) -> String, end: &str) -> String {
+    let mut text = start.to_owned();
+    for (index, outcome) in outcomes.iter().enumerate() {
+        text.extend([if index == 0 { "" } else { "," }, &json(outcome)]);
+    }
+    text + end
+}
 
 /// The rules for building the batches of a request.
 pub(super) struct Rules {
@@ -61,12 +70,10 @@ type Prepared = (Vec<Batch>, Vec<Outcome>, Reservation);
 
 impl Batch {
     /// Sets the outcomes of its records, from the offset of the first.
-    pub(super) fn report(&self, base: &Result<Offset, Error>, outcomes: &mut [Outcome]) {
+    pub(super) fn report(&self, base: Result<Offset, Error>, outcomes: &mut [Outcome]) {
+        let base = base.map_err(Arc::new);
         for (delta, index) in (0..).zip(&self.indexes) {
-            outcomes[*index] = match base {
-                Ok(base) => Ok((self.partition, base.plus(delta))),
-                Err(error) => Err(Error::new(error.status, &error.message)),
-            };
+            outcomes[*index] = base.clone().map(|base| (self.partition, base.plus(delta)));
         }
     }
 }
@@ -79,22 +86,25 @@ impl Rules {
 
     fn parse(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
         let (records, broker) = (input::records(body)?, self.broker.clone());
-        let outcome_bytes = OUTCOME_BYTES + if self.validator.is_some() { REASON_BYTES } else { 0 };
-        let mut held =
-            reserve(broker.memory(), (records.len() * outcome_bytes).saturating_sub(UNCOUNTED_BYTES))?;
-        let mut encoder = Encoder::new(&broker)?;
+        let largest = records.iter().map(|it| it.get().len()).max().unwrap_or(0);
+        // An ordinary body has reserved a decoded copy of all records, but they are decoded one at a time.
+        let (for_body, unused) = if body.len() > self.ordinary_body_bytes {
+            (0, 0)
+        } else {
+            (counted(body.len()), body.len() - largest)
+        };
+        let mut memory = RequestMemory::new(&broker, for_body)?;
+        memory.add((records.len() * LISTS_BYTES).saturating_sub(unused) + records.len() * ANSWER_BYTES)?;
+        let mut encoder = Encoder::new(&broker, memory);
         if let Some(user) = &self.registry_user {
             encoder.fetch(&records, user, &self.topic.name, self.limits.size_max)?;
         }
-        let largest = records.iter().map(|it| it.get().len()).max().unwrap_or(0);
-        // An ordinary body has reserved the memory for its decoded records.
         let for_decoding = if largest > self.ordinary_body_bytes { 2 * largest } else { 0 };
         let for_validation = self.validator.as_ref().map_or(0, |it| it.memory_for(largest));
         let bytes = for_decoding + for_validation.max(encoder.work_bytes);
         let mut build = || Ok::<_, Infallible>(self.build(&records, parser, &mut encoder));
         let Ok(built) = if bytes == 0 { build() } else { broker.workers().run_blocking(bytes, |_| build()) };
-        held.merge(encoder.held);
-        built.map(|(batches, outcomes)| (batches, outcomes, held))
+        built.map(|(batches, outcomes)| (batches, outcomes, encoder.memory.held))
     }
 
     fn build(
@@ -116,7 +126,7 @@ impl Rules {
                 Ok(()) => self.validate(index, &record)?,
                 refused => refused,
             };
-            outcomes.push(checked.and_then(|()| self.partition(&input)).and_then(|partition| {
+            let outcome = checked.and_then(|()| self.partition(&input)).and_then(|partition| {
                 let batches = by_partition.entry(partition).or_default();
                 let last =
                     batches.pop_if(|(builder, _)| builder.would_be_size(&record) <= self.batch_bytes());
@@ -124,7 +134,12 @@ impl Rules {
                 builder.push(&record).map_err(Error::invalid)?;
                 indexes.push(index);
                 Ok((partition, Offset(-1)))
-            }));
+            });
+            if let Err(error) = &outcome {
+                // The response repeats the reason.
+                encoder.memory.try_add((2 * error.message.len()).min(REASON_BYTES_MAX))?;
+            }
+            outcomes.push(outcome.map_err(Arc::new));
         }
         let mut batches = Vec::new();
         for (partition, builders) in by_partition {

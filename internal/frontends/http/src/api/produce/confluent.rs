@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
 use super::{
-    batches::Outcome,
+    batches::{Outcome, list},
     input::{Input, Parser, from_base64},
 };
 use crate::{
@@ -44,18 +44,19 @@ pub(super) fn parser(content_type: &str) -> Result<Parser, Error> {
 }
 
 pub(super) fn answer(outcomes: &[Outcome]) -> Reply {
-    let offsets = Vec::from_iter(outcomes.iter().map(|outcome| match outcome {
+    let json = |outcome: &Outcome| match outcome {
         Ok((partition, offset)) => {
             format!(r#"{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#)
         }
-        Err(Error { status, message }) => {
-            let code = if status.is_server_error() { RETRIABLE } else { FINAL };
-            json!({ "partition": null, "offset": null, "error_code": code, "error": message }).to_string()
+        Err(error) => {
+            let code = if error.status.is_server_error() { RETRIABLE } else { FINAL };
+            json!({ "partition": null, "offset": null, "error_code": code, "error": error.message })
+                .to_string()
         }
-    }));
+    };
     Reply::text(
         ANSWER,
-        format!(r#"{{"offsets":[{}],"key_schema_id":null,"value_schema_id":null}}"#, offsets.join(",")),
+        list(r#"{"offsets":["#, outcomes, json, r#"],"key_schema_id":null,"value_schema_id":null}"#),
     )
 }
 

@@ -78,7 +78,7 @@ pub(super) async fn deliver(
                 Err(error) => Err(error),
             };
             finished.insert(partition);
-            batch.report(&base, outcomes);
+            batch.report(base, outcomes);
         }
         if refused.is_empty() {
             return;

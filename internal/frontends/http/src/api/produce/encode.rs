@@ -4,8 +4,6 @@
 
 use std::{borrow::Cow, collections::HashMap, sync::Arc, time::Duration};
 
-use hyper::StatusCode;
-use ottla_budget::Reservation;
 use ottla_engine::{
     Broker,
     registry::{self, Call},
@@ -16,12 +14,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 
-use super::input::{Input, Unencoded, in_record};
-use crate::{
-    memory::{UNCOUNTED_BYTES, reserve, try_reserve},
-    reply::Error,
-    request::parse_json,
+use super::{
+    input::{Input, Unencoded, in_record},
+    memory::{RequestMemory, too_large},
 };
+use crate::{reply::Error, request::parse_json};
 
 /// How many schemas a request may use. In a cluster, each takes a query.
 const SCHEMAS_MAX: usize = 256;
@@ -43,14 +40,13 @@ pub(super) struct Encoder<'a> {
     pub(super) work_bytes: usize,
     /// The memory of the schemas, and of records that are larger than their JSON.
     added_bytes: usize,
-    pub(super) held: Reservation,
+    pub(super) memory: RequestMemory<'a>,
     time_left: Duration,
 }
 
 impl<'a> Encoder<'a> {
-    pub(super) fn new(broker: &'a Broker) -> Result<Self, Error> {
-        let held = try_reserve(broker.memory(), 0)?;
-        Ok(Self { broker, writers: HashMap::new(), work_bytes: 0, added_bytes: 0, held, time_left: TIME_MAX })
+    pub(super) fn new(broker: &'a Broker, memory: RequestMemory<'a>) -> Self {
+        Self { broker, writers: HashMap::new(), work_bytes: 0, added_bytes: 0, memory, time_left: TIME_MAX }
     }
 
     /// Fetches the schemas that records need. The topic takes no record above `size_max`.
@@ -90,23 +86,26 @@ impl<'a> Encoder<'a> {
         topic: &str,
         bytes_max: usize,
     ) -> Result<(), Error> {
-        self.work_bytes = self.work_bytes.max(Writer::memory_for(data.json.get()) + bytes_max);
+        let choice = (part, data.subject, data.version);
+        if !self.writers.contains_key(&choice) {
+            if self.writers.len() == SCHEMAS_MAX {
+                return Err(too_large(&format!(
+                    "a request may use {SCHEMAS_MAX} schemas; send fewer records"
+                )));
+            }
+            let subject = choice.1.clone().unwrap_or_else(|| part.subject(topic));
+            let Found { id, version } = self.find(user, &subject, data.version)?;
+            let definition =
+                Handle::current().block_on(self.broker.registry().definition(id)).map_err(refusal)?;
+            let bytes = definition.memory();
+            self.count(bytes)?;
+            self.memory.add(bytes)?;
+            self.writers.insert(choice.clone(), Writer { part, subject, version, id, definition, bytes_max });
+        }
+        self.work_bytes = self.work_bytes.max(self.writers[&choice].memory_for(data.json.get()));
         if self.work_bytes > self.broker.workers().limits().large {
             return Err(too_large("its JSON needs too much memory; raise memory.budget"));
         }
-        let choice = (part, data.subject, data.version);
-        if self.writers.contains_key(&choice) {
-            return Ok(());
-        } else if self.writers.len() == SCHEMAS_MAX {
-            return Err(too_large(&format!("a request may use {SCHEMAS_MAX} schemas; send fewer records")));
-        }
-        let subject = choice.1.clone().unwrap_or_else(|| part.subject(topic));
-        let Found { id, version } = self.find(user, &subject, data.version)?;
-        let definition =
-            Handle::current().block_on(self.broker.registry().definition(id)).map_err(refusal)?;
-        let missing = self.add(definition.memory())?;
-        self.held.merge(reserve(self.broker.memory(), missing)?);
-        self.writers.insert(choice, Writer { part, subject, version, id, definition, bytes_max });
         Ok(())
     }
 
@@ -139,23 +138,21 @@ impl<'a> Encoder<'a> {
         let bytes = writer.write(&json, message.as_deref()).map_err(Error::invalid)?;
         let left = self.time_left.checked_sub(self.broker.clock().monotonic() - start);
         self.time_left = left.ok_or_else(|| too_large("encoding takes too long; send fewer records"))?;
-        let missing = self.add(bytes.len().saturating_sub(json.len()))?;
-        if missing > 0 {
-            // Each reservation is rounded up, so a small one for each record would take far more.
-            self.held.merge(try_reserve(self.broker.memory(), missing.max(UNCOUNTED_BYTES))?);
-        }
+        let growth = bytes.len().saturating_sub(json.len());
+        self.count(growth)?;
+        self.memory.try_add(growth)?;
         Ok(bytes)
     }
 
-    /// Counts memory, and returns how much of it is not reserved yet.
-    fn add(&mut self, bytes: usize) -> Result<usize, Error> {
+    /// Stops a small body from taking the memory of all other requests.
+    fn count(&mut self, bytes: usize) -> Result<(), Error> {
         self.added_bytes += bytes;
         if self.added_bytes > self.broker.memory().total() / 3 {
             return Err(too_large(
                 "the schemas and the encoded records need too much memory; send fewer records, or raise memory.budget",
             ));
         }
-        Ok(self.added_bytes.saturating_sub(UNCOUNTED_BYTES + self.held.bytes()))
+        Ok(())
     }
 }
 
@@ -172,8 +169,4 @@ fn refusal(error: registry::Error) -> Error {
         _ if error.is_temporary() => Error::unavailable(error),
         _ => Error::invalid(error),
     }
-}
-
-fn too_large(why: &str) -> Error {
-    Error::new(StatusCode::PAYLOAD_TOO_LARGE, why)
 }

@@ -68,10 +68,12 @@ impl<'a> Unencoded<'a> {
             key: Option<&'a RawValue>,
             value: Option<&'a RawValue>,
         }
-        // Searching is quicker than parsing. An escape may hide a letter.
-        let likely = Some(record.get()).filter(|it| it.contains("json") || it.contains(r"\u00"));
+        // Searching is quicker than parsing. An escape may hide a letter of the name.
+        let has = |text: &str| record.get().contains(text);
+        let has_object = record.get().as_bytes()[1..].contains(&b'{');
+        let likely = (has_object && (has("\"json") || has(r"\u006") || has(r"\u007"))).then(|| record.get());
         let Parts { key, value } = likely.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
-        [key, value].map(|it| Self::parse(it?).ok())
+        [key, value].map(|it| Self::parse(it.filter(|it| it.get().starts_with('{'))?).ok())
     }
 }
 

@@ -6,6 +6,7 @@
 //! | `input` | a record of either format |
 //! | `encode` | encodes JSON with a schema |
 //! | `batches` | the partition of each record, the topic's rules, and the batches |
+//! | `memory` | counts the memory of a request |
 //! | `delivery` | appends the batches, also while leaders change |
 //! | `report` | reports refused records |
 
@@ -14,6 +15,7 @@ mod confluent;
 mod delivery;
 mod encode;
 mod input;
+mod memory;
 mod native;
 mod report;
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{json, value::RawValue};
 
 use super::{
-    batches::Outcome,
+    batches::{Outcome, list},
     input::{Input, Unencoded, bounded, from_base64},
 };
 use crate::{
@@ -59,11 +59,11 @@ pub(super) fn answer(outcomes: &[Outcome]) -> Reply {
     {
         return Error::new(first.status, &first.message).into();
     }
-    let offsets = Vec::from_iter(outcomes.iter().map(|outcome| match outcome {
+    let json = |outcome: &Outcome| match outcome {
         Ok((partition, offset)) => format!(r#"{{"partition":{partition},"offset":{offset}}}"#),
         Err(error) => json!({ "error": error.message }).to_string(),
-    }));
-    Reply::text("application/json", format!("{{\"offsets\":[{}]}}\n", offsets.join(",")))
+    };
+    Reply::text("application/json", list(r#"{"offsets":["#, outcomes, json, "]}\n"))
 }
 
 fn bounded_headers<'a, 'de: 'a, D: Deserializer<'de>>(json: D) -> Result<Vec<Header<'a>>, D::Error> {
