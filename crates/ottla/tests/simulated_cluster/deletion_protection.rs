@@ -26,10 +26,15 @@ fn a_lagging_broker_refuses_each_kind_of_deletion() {
         let site = Site::new();
         let [quick, slow] = &site.start();
         assert_eq!(quick.call("POST", "/api/v1/topics", &json!({"name": "t"})).0, 201);
-        assert_eq!(quick.call("POST", "/api/v1/topics/t/records", &json!({"records": [{"value": "a"}]})).0, 200);
+        assert_eq!(
+            quick.call("POST", "/api/v1/topics/t/records", &json!({"records": [{"value": "a"}]})).0,
+            200
+        );
         let protect = |is_on: bool| {
             let changes = SettingChanges::All(vec![(DELETION_PROTECTION.into(), Some(is_on.to_string()))]);
-            site.runtime.block_on(quick.kafka.broker().controller().alter_topic("t", changes, false)).unwrap();
+            site.runtime
+                .block_on(quick.kafka.broker().controller().alter_topic("t", changes, false))
+                .unwrap();
         };
         let refusals: [fn(&Member); 4] = [
             |it| assert_eq!(delete_records(it), ErrorCode::POLICY_VIOLATION),
@@ -54,7 +59,8 @@ fn a_lagging_broker_refuses_each_kind_of_deletion() {
 }
 
 fn delete_topic(member: &Member) -> ErrorCode {
-    let request = DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 30_000, ..Default::default() };
+    let request =
+        DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 30_000, ..Default::default() };
     member.kafka.client().call(5, &request).responses[0].error_code
 }
 

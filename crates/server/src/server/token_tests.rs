@@ -15,7 +15,8 @@ use crate::tokens::{ADDRESS, issuer::Issuer};
 
 /// Returns the whole response.
 fn call(server: &Server, token: &str, request: &str, body: &str) -> String {
-    let (mut stream, mut response) = (TcpStream::connect(server.http_address().unwrap()).unwrap(), String::new());
+    let (mut stream, mut response) =
+        (TcpStream::connect(server.http_address().unwrap()).unwrap(), String::new());
     stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     let request = format!(
         "{request} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nauthorization: bearer {token}\r\n\
@@ -43,10 +44,13 @@ fn http_and_the_registry_accept_the_tokens_of_each_listener() {
     for (name, issuer) in [("a", &one), ("b", &other)] {
         let path = dir.path().join(name);
         fs::write(&path, issuer.document()).unwrap();
-        builder = builder.set(&format!("listener.name.{name}.{ADDRESS}"), format!("file://{}", path.display()));
+        builder =
+            builder.set(&format!("listener.name.{name}.{ADDRESS}"), format!("file://{}", path.display()));
     }
     let server = builder.start_blocking().unwrap();
-    let token = |issuer: &Issuer, user: &str, expiry: f64| issuer.token(&json!({"sub": user, "iat": 1, "exp": expiry}));
+    let token = |issuer: &Issuer, user: &str, expiry: f64| {
+        issuer.token(&json!({"sub": user, "iat": 1, "exp": expiry}))
+    };
     let (admin, guest) = (token(&one, "admin", 1e300), token(&other, "guest", 1e12));
     let create = ("POST /api/v1/topics", r#"{"name": "t"}"#);
     let register = ("POST /registry/subjects/t-value/versions", r#"{"schema": "\"int\""}"#);
@@ -63,7 +67,10 @@ fn http_and_the_registry_accept_the_tokens_of_each_listener() {
         (&"nonsense".into(), topics, "401", "www-authenticate: Bearer"),
     ] {
         let response = call(&server, token, request, body);
-        assert!(&response[9..12] == status && response.contains(part) && !response.contains(token), "{response}");
+        assert!(
+            &response[9..12] == status && response.contains(part) && !response.contains(token),
+            "{response}"
+        );
     }
 
     // Only the expiry can end this stream. On a busy machine, it may come before the request.

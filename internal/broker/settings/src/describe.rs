@@ -8,7 +8,8 @@ use std::borrow::Cow;
 use ottla_lean::LeanSort;
 
 use crate::{
-    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, VALIDATION_SETTINGS, WAIT_FOR_QUEUES,
+    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, VALIDATION_SETTINGS,
+    WAIT_FOR_QUEUES,
     broker::BrokerSettings,
     client_metrics::ClientMetricsSettings,
     error::Scope,

@@ -131,7 +131,12 @@ async fn run(
 ) -> Option<impl Future<Output = ()>> {
     let services =
         RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));
-    let service = Rc::new(Service { access: config.access, tokens: config.tokens, bootstrap: config.bootstrap, services });
+    let service = Rc::new(Service {
+        access: config.access,
+        tokens: config.tokens,
+        bootstrap: config.bootstrap,
+        services,
+    });
     let shared = service.clone();
     let answering: Answering = Rc::new(move |request, peer| {
         let service = shared.clone();

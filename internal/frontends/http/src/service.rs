@@ -105,7 +105,8 @@ impl Service {
                 _ => Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "this path takes POST, DELETE")),
             };
         }
-        let user = if needs_user { Some(login::user(&services, &self.tokens, head, peer).await?) } else { None };
+        let user =
+            if needs_user { Some(login::user(&services, &self.tokens, head, peer).await?) } else { None };
         peer.is_admitted.set(true);
         let name = user.as_ref().map(|user| user.name.clone());
         let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);

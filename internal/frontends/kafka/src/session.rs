@@ -18,7 +18,7 @@ use ottla_engine::{
     metrics::{ClientNames, Connection},
     rules::{ANONYMOUS, Client},
 };
-use ottla_network::{TokenCheck, Attempt, Probation};
+use ottla_network::{Attempt, Probation, TokenCheck};
 use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::time::Instant;
 

@@ -7,7 +7,10 @@ use ottla_storage::{StateStoreError, log_deletion};
 use super::{AddPartitionsError, AlterError, Catalog};
 use crate::{
     PARTITIONS_MAX, Topic,
-    settings::{DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SettingChanges, SettingError, TopicSettings, WAIT_FOR_QUEUES},
+    settings::{
+        DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SettingChanges, SettingError, TopicSettings,
+        WAIT_FOR_QUEUES,
+    },
     topics::partition_bytes,
 };
 

@@ -16,7 +16,12 @@ mod topic;
 
 use std::iter;
 
-pub use self::{broker::BROKER, client_metrics::CLIENT_METRICS, group::GROUP, topic::{DELETION_PROTECTION, TOPIC}};
+pub use self::{
+    broker::BROKER,
+    client_metrics::CLIENT_METRICS,
+    group::GROUP,
+    topic::{DELETION_PROTECTION, TOPIC},
+};
 
 use crate::value::{Kind, Valid, Value};
 

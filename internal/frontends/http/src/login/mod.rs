@@ -61,7 +61,9 @@ impl User {
     pub(crate) fn is_revoked(&self) -> bool {
         let has_ended =
             |session: &Weak<Session>| !session.upgrade().is_some_and(|it| is_valid(&self.broker, &it));
-        self.listed.is_revoked() || self.session.as_ref().is_some_and(has_ended) || self.token_expiry.is_some_and(|it| it <= Instant::now())
+        self.listed.is_revoked()
+            || self.session.as_ref().is_some_and(has_ended)
+            || self.token_expiry.is_some_and(|it| it <= Instant::now())
     }
 
     /// Completes when the request [is revoked](Self::is_revoked).
@@ -77,7 +79,12 @@ impl User {
 }
 
 /// The user of the request's session, or else the one in its `Authorization` header.
-pub(crate) async fn user(services: &Services, checks: &[Arc<dyn TokenCheck>], head: &Parts, peer: &Peer) -> Result<User, Error> {
+pub(crate) async fn user(
+    services: &Services,
+    checks: &[Arc<dyn TokenCheck>],
+    head: &Parts,
+    peer: &Peer,
+) -> Result<User, Error> {
     let broker = services.broker().clone();
     let listed = list(&broker, peer);
     for session in cookie::tokens(head).filter_map(|token| services.sessions.get(token)) {
@@ -99,9 +106,9 @@ pub(crate) async fn user(services: &Services, checks: &[Arc<dyn TokenCheck>], he
         return Ok(User { name, broker, listed, session: None, token_expiry });
     }
     let or_token = if checks.is_empty() { "" } else { ", or a bearer token" };
-    let (name, password) = header(&head.headers, "authorization")
-        .and_then(parse_basic)
-        .ok_or_else(|| refused(&format!("this needs the name and password of a user of the broker{or_token}")))?;
+    let (name, password) = header(&head.headers, "authorization").and_then(parse_basic).ok_or_else(|| {
+        refused(&format!("this needs the name and password of a user of the broker{or_token}"))
+    })?;
     listed.claim(&name);
     check_password(services, &name, &password, peer).await?;
     Ok(User { name, broker, listed, session: None, token_expiry: None })
@@ -224,7 +231,10 @@ fn refused(why: &str) -> Error {
 
 /// The rest of an `Authorization` header with this scheme.
 fn credentials<'a>(header: &'a str, scheme: &str) -> Option<&'a str> {
-    header.split_once(' ').filter(|(given, _)| given.eq_ignore_ascii_case(scheme)).map(|(_, rest)| rest.trim())
+    header
+        .split_once(' ')
+        .filter(|(given, _)| given.eq_ignore_ascii_case(scheme))
+        .map(|(_, rest)| rest.trim())
 }
 
 fn bearer_token(head: &Parts) -> Option<&str> {

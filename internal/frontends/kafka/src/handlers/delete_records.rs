@@ -31,7 +31,8 @@ pub(crate) fn handle(context: &Context, call: Call, request: DeleteRecordsReques
 
 async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> Result<Frame, EncodeError> {
     // Another broker may just have protected a topic. Clients try again after this error.
-    let caught_up = context.broker().controller().catch_up().await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let caught_up =
+        context.broker().controller().catch_up().await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER);
     let topics = context.broker().topics();
     let times = count(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))

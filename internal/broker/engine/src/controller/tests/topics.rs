@@ -6,7 +6,11 @@ use ottla_storage_memory::MemoryStorage;
 use tokio::time::timeout;
 
 use super::{broker, request, restart};
-use crate::{Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest, settings::{DELETION_PROTECTION, SettingChanges}, topics::fresh_id};
+use crate::{
+    Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest,
+    settings::{DELETION_PROTECTION, SettingChanges},
+    topics::fresh_id,
+};
 
 fn names(broker: &Broker) -> Vec<Arc<str>> {
     broker.topics().all().map(|topic| topic.name.clone()).collect()
@@ -143,7 +147,9 @@ async fn protection_covers_a_topic_and_its_view_until_it_is_turned_off() {
     ] {
         broker.controller().alter_topic(changed, SettingChanges::All(settings), false).await.unwrap();
         let expected = protector.map(|name| {
-            format!("topic '{name}' is protected against deletion: set its {DELETION_PROTECTION} to false first")
+            format!(
+                "topic '{name}' is protected against deletion: set its {DELETION_PROTECTION} to false first"
+            )
         });
         let topics = broker.topics();
         for topic in ["a", "view"].map(|name| topics.named(name).unwrap()) {
