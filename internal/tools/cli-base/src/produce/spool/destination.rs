@@ -11,7 +11,10 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use ottla_client::{Error, ErrorKind, Kafka, Producer, Record, Written, admin::PartitionDescription};
+use ottla_client::{
+    Error, ErrorKind, Kafka, Producer, Record, Written,
+    admin::{ConfigResource, PartitionDescription},
+};
 
 use super::{
     backlog::Backlog,
@@ -58,6 +61,7 @@ pub struct Destination<'a> {
     on_failure: mpsc::Sender<(Record, Error)>,
     failed: mpsc::Receiver<(Record, Error)>,
     partition: Option<i32>,
+    batch_bytes: usize,
     leaderless_since: Option<Instant>,
     outage: Warning,
     has_warned: bool,
@@ -109,6 +113,7 @@ impl<'a> Destination<'a> {
             on_failure,
             failed,
             partition: layout.fixed.partition,
+            batch_bytes: layout.batch_bytes(),
             context,
             layout,
             own,
@@ -119,16 +124,25 @@ impl<'a> Destination<'a> {
         })
     }
 
-    /// Waits until a broker knows the topic.
+    /// Waits until a broker knows the topic, and fits the batches to its limit. If the user may not read that, the
+    /// producer splits refused batches, which is slower.
     pub async fn connect(&mut self) {
+        const LIMIT: &str = "max.message.bytes";
         while !self.examine().await {
             tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        let topic = ConfigResource::topic(&*self.layout.fixed.topic);
+        let described = self.client.kafka.admin().describe_named_configs([topic], &[LIMIT]).await;
+        if let Ok([(_, Ok(settings))]) = described.as_deref()
+            && let Some(limit) = settings.get(LIMIT).and_then(|it| it.value.as_deref()?.parse().ok())
+        {
+            self.batch_bytes = self.layout.batch_bytes().min(limit);
         }
     }
 
     /// A function that accepts the lines of one batch.
     pub fn batch_limit(&self) -> impl FnMut(&Line) -> bool + use<> {
-        let (bytes_max, overhead) = (self.layout.batch_bytes(), self.layout.record_overhead());
+        let (bytes_max, overhead) = (self.batch_bytes, self.layout.record_overhead());
         // Until the producer knows the topic, it needs much more memory for a record.
         let lines_max = if self.written == 0 { 1 } else { BATCH_LINES_MAX };
         let (mut lines, mut bytes) = (0, 0);
@@ -156,7 +170,7 @@ impl<'a> Destination<'a> {
             );
             let record = self.layout.fixed.clone().value(text).header(DROPPED, count.to_string());
             self.deliver(&mut [record].into_iter()).await;
-            self.loss.print(format_args!("lines were dropped, because {reason}: {count}"));
+            self.loss.print(format_args!("lines were dropped, because {reason}; the topic says how many"));
         }
     }
 
