@@ -71,7 +71,7 @@ impl Site {
         let ids = Vec::from_iter((config.settings.node_id..=i32::MAX).take(shape.brokers));
         Ok(Arc::new(Self {
             directory: parking_lot::Mutex::new((shape.brokers == 1).then(Directory::create).transpose()?),
-            cluster: (shape.brokers > 1).then(SimCluster::default),
+            cluster: (shape.brokers > 1).then(SimCluster::spreading_partitions),
             rules: shape.has_faults.then(|| Rules::new(ids.clone())),
             members: Mutex::default(),
             consoles: parking_lot::Mutex::default(),

@@ -25,6 +25,8 @@ struct TopicsState {
     topics: SortedMap<TopicId, TopicRow>,
     /// The highest log id that was ever assigned.
     last_log_id: u64,
+    /// The broker that owns each shard. Without owners, new logs get consecutive ids.
+    owners: Vec<Option<i32>>,
     next_producer_id: i64,
     cluster_id: Option<String>,
 }
@@ -39,6 +41,11 @@ impl MemoryTopics {
     /// at once.
     pub async fn hold_answers(&self) -> OwnedRwLockWriteGuard<()> {
         self.answering.clone().write_owned().await
+    }
+
+    /// Makes new logs go to the owners of the shards in turn.
+    pub fn spread_over(&self, owners: Vec<Option<i32>>) {
+        self.state.lock().owners = owners;
     }
 
     /// Makes a change, unless changes are set to fail.
@@ -87,11 +94,20 @@ impl TopicsState {
     }
 
     fn new_logs(&mut self, count: usize, shard: Option<Shard>) -> Vec<LogId> {
-        let ids = (self.last_log_id + 1..).map(LogId);
-        let logs =
-            Vec::from_iter(ids.filter(|id| shard.is_none_or(|it| it == Shard::of_log(*id))).take(count));
-        self.last_log_id = logs.last().map_or(self.last_log_id, |last| last.0);
-        logs
+        (0..count).map(|_| self.new_log(shard)).collect()
+    }
+
+    fn new_log(&mut self, shard: Option<Shard>) -> LogId {
+        let owner = |id| self.owners.get(Shard::of_log(LogId(id)).index()).copied().flatten();
+        let last = owner(self.last_log_id).filter(|_| self.last_log_id > 0);
+        // The broker with the next higher id, or else the first one.
+        let next = self.owners.iter().flatten().copied().min_by_key(|node| (Some(*node) <= last, *node));
+        let mut id = self.last_log_id + 1;
+        while shard.map_or(owner(id) != next, |it| it != Shard::of_log(LogId(id))) {
+            id += 1;
+        }
+        self.last_log_id = id;
+        LogId(id)
     }
 
     fn live(&mut self, id: TopicId) -> Option<&mut TopicRow> {

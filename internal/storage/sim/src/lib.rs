@@ -74,6 +74,13 @@ impl SimCluster {
         }
     }
 
+    /// An empty cluster that gives new partitions to its brokers in turn, as a real one does. Otherwise they go to consecutive shards.
+    pub fn spreading_partitions() -> Self {
+        let cluster = Self::default();
+        cluster.tables.lock().spreads_partitions = true;
+        cluster
+    }
+
     /// Sets the random faults of all later calls.
     pub fn set_faults(&self, faults: Faults) {
         *self.chance.faults.lock() = faults;

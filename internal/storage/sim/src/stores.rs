@@ -61,6 +61,9 @@ impl SimStores {
         self.change(|tables| {
             tables.versions.topics += 1;
             tables.hint();
+            if tables.spreads_partitions {
+                tables.topics.spread_over(tables.shard_nodes());
+            }
             call(tables)
         })
     }

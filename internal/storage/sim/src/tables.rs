@@ -93,6 +93,7 @@ pub(crate) struct Tables {
     /// The written markers that [`Flaw::MarkerTwice`] brings back.
     written_markers: Vec<(Arc<str>, MarkerRow)>,
     pub(crate) topics: MemoryTopics,
+    pub(crate) spreads_partitions: bool,
     /// The version of topics at which the settings of a topic changed last.
     pub(crate) settings_changed: SortedMap<TopicId, u64>,
     /// The log of each ordered topic's view.
@@ -315,6 +316,13 @@ impl Tables {
 
     pub(crate) fn note_unreadable(&mut self, object: ObjectId) {
         self.unreadable.entry(object).or_insert(self.logs.keys().copied().max().unwrap_or(LogId(0)));
+    }
+
+    /// The broker that owns each shard.
+    pub(crate) fn shard_nodes(&self) -> Vec<Option<i32>> {
+        let node =
+            |owner| self.brokers.values().find(|row| Some(row.incarnation) == owner).map(|row| row.node.id);
+        self.shards.iter().map(|(owner, _)| node(*owner)).collect()
     }
 
     pub(crate) fn has_log(&self, log: LogId) -> bool {

@@ -51,6 +51,9 @@ fn a_cluster_is_ready_at_once_with_all_its_brokers() {
     let mut leaders = fill(&temporary);
     leaders.lean_sort();
     assert_eq!(leaders, [0, 1, 2]);
+    for topic in metadata(&mut client(&temporary, 0), &["b", "c", "d"]).topics {
+        assert!((0..3).all(|id| topic.partitions.iter().any(|it| it.leader_id == id)), "{topic:?}");
+    }
     block_thread_on(temporary.shutdown()).unwrap();
 }
 
