@@ -26,7 +26,7 @@ fn an_export_rebuilds_the_cluster() {
         ottla config set --topic all retention.ms=-1
         ottla queue create mails --set share.delivery.count.limit=3
         for user in a-b a.b; do echo secret | ottla user add $user; done
-        ottla acl add --user 'CN="é"' --topic a. --prefixed --consumer
+        ottla acl add --user 'a "é"' --topic a. --prefixed --consumer
         ottla acl add --user '*' --cluster --operation alter --deny --host ::1
         ottla quota set --default-user --client-id 7 producer_byte_rate=1MiB request_percentage=2.5
     } >/dev/null; ottla apply --export | tee f"#;
