@@ -64,6 +64,7 @@ fn every_version_returns_values_sources_and_synonyms() {
                         "order.",
                         "errors.",
                         "retention.wait.",
+                        "deletion.protection.",
                         "schedule.",
                         "confluent.",
                         "schema.",
