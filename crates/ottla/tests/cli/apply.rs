@@ -2,11 +2,17 @@
 
 use std::fs;
 
+use ottla_client::{
+    Kafka,
+    admin::{ScramMechanism, UserChange},
+    block_on,
+};
 use ottla_testing_internal::{Security, TestBroker};
 
 use super::shell::Shell;
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const LOGIN: &str = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=admin -X sasl.password=a";
 const NOTHING: &str = "There is nothing to change.";
 
 fn broker() -> TestBroker {
@@ -39,7 +45,7 @@ fn an_export_rebuilds_the_cluster() {
     );
     // PowerShell saves the output like this.
     shell.check(r"sed 's/$/\r/' f | iconv -f utf-8 -t utf-16 > windows", "");
-    shell.check(&format!("{apply} windows -b {target} >/dev/null"), "Changes made: [..].");
+    shell.check(&format!("{apply} windows -b {target} --yes >/dev/null"), "Changes made: [..].");
     shell.check(&format!("ottla apply --export -b {target} | cmp - f"), "");
     shell.check(&format!("{apply} f -b {target} --remove-acls 2>&1 | tail -1"), NOTHING);
 }
@@ -56,6 +62,10 @@ fn mistakes_name_their_lines_and_change_nothing() {
         ("[[acls]]\nuser = 'a'\n[[acls]]\noperation = 'eat'\n[[quotas]]\nclient_id = 'a'", "2 5 7"),
         ("[topics.old]\npartitions = 1\nsegment.ms = 0\n[topics.b]\nretension.ms = 1", "3 4 6"),
         ("[queues.q]\nshare.delivery.count.limit = 0\n[[quotas]]\nuser = 'a'\nsome_rate = 1", "3 6"),
+        ("[topics.a]\norder.view = 'v'\n[topics.v]\nretension.ms = 1", "5"),
+        ("[topics.a]\norder.view = 'v'\n[topics.v]\npartitions = 2", "4"),
+        ("[topics.a]\norder.view = 'v.1'\n[topics.b]\norder.view = 'v.1'\n[topics.v_1]", "4 6"),
+        ("[[quotas]]\nip = '::2'\n[[quotas]]\nip = '0::2'", "4"),
     ] {
         write(&shell, &format!("[topics.valid]\n{text}"));
         let output = shell.run("ottla apply f --yes");
@@ -97,12 +107,86 @@ fn a_password_is_set_only_if_it_differs() {
         Security { mechanisms: &["SCRAM-SHA-256"], users: &[("admin", "a")], ..Security::default() }.start();
     let shell = Shell::new(broker.address());
     write(&shell, "[users.shop]\npassword.file = 'secret'");
-    let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=admin -X sasl.password=a";
     for (password, expected) in [
         ("one", "+ user shop\nChanges made: 1."),
         ("two", "~ user shop: password\nChanges made: 1."),
         (r"two\r\n", NOTHING),
     ] {
-        shell.check(&format!("printf '{password}' > secret; cd /; ottla apply ~/f {login}"), expected);
+        shell.check(&format!("printf '{password}' > secret; cd /; ottla apply ~/f {LOGIN}"), expected);
+    }
+}
+
+#[test]
+fn a_user_with_one_mechanism_gets_no_second_password_without_consent() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    let admin = Kafka::builder([broker.address().to_string()]).build().unwrap().admin();
+    for (user, mechanism) in [("a", ScramMechanism::Sha256), ("b", ScramMechanism::Sha512)] {
+        let change = UserChange::set_password(user, mechanism, "real", 4096).unwrap();
+        block_on(admin.alter_users([change])).unwrap().remove(0).1.unwrap();
+    }
+    shell.check(
+        "ottla apply --export > f; PASSWORD_A=dummy PASSWORD_B=dummy ottla apply f 2>/dev/null",
+        "+ user a: mechanism = SCRAM-SHA-512  ! can add a second password\n[exit 6]",
+    );
+}
+
+#[test]
+fn the_command_loses_its_access_only_with_consent_and_in_its_last_step() {
+    let settings = &[AUTHORIZER, "allow.everyone.if.no.acl.found=true"];
+    let broker = Security {
+        mechanisms: &["SCRAM-SHA-256"],
+        users: &[("admin", "a")],
+        settings,
+        ..Security::default()
+    }
+    .start();
+    let shell = Shell::new(broker.address());
+    let all =
+        |user: &str, resource: &str| format!("[[acls]]\nuser = '{user}'\noperation = 'all'\n{resource}\n");
+    let (everyone, other) = (all("*", "cluster = true"), all("other", "cluster = true"));
+    let apply = format!("ottla apply f {LOGIN} >/dev/null");
+    write(&shell, &format!("{everyone}deny = true"));
+    shell.check(&format!("{apply} 2>&1"), "[exit 6]");
+    write(&shell, &format!("{everyone}{other}{}deny = true", all("other", "topic = 'a'")));
+    shell.check(&apply, "Changes made: 3.");
+    write(&shell, &other);
+    shell.check(&format!("{apply} --remove-acls --yes"), "Changes made: 2.");
+    shell.check(&format!("{apply} 2>&1"), "[exit 7]");
+}
+
+#[test]
+fn queues_and_brokers_keep_the_settings_of_their_topics() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    write(&shell, "[queues.q]");
+    shell.check("ottla apply f >/dev/null", "Changes made: 4.");
+    write(&shell, "[topics.q]\n[topics.'dlq.q']\n[topics.__consumer_offsets]");
+    shell.check("ottla apply f --yes", NOTHING);
+    write(&shell, "[topics.q]\nretention.wait.for.queues = false");
+    shell.check("ottla apply f --yes >/dev/null; ottla apply f", &format!("Changes made: 2.\n{NOTHING}"));
+}
+
+#[test]
+fn another_spelling_of_an_address_is_no_change() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    write(&shell, "[[quotas]]\nip = 'FD00:0::2'\nconnection_creation_rate = 5");
+    shell.check("ottla apply f >/dev/null; ottla apply f", &format!("Changes made: 1.\n{NOTHING}"));
+}
+
+#[test]
+fn likely_mistakes_get_a_warning() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    for (text, warning) in [
+        ("", "f is empty"),
+        ("[queues.q]\n[topics.q]\ncleanup.policy = 'compact'", "topic q is compacted"),
+        ("[[quotas]]\nuser = 'User:a'", "You probably want the name a."),
+        ("[[acls]]\nuser = 'a'\ntopic = 'mqtt:a/#'\noperation = 'read'", "has no wildcards"),
+    ] {
+        write(&shell, text);
+        let output = shell.run("ottla apply f --dry-run");
+        assert!(output.contains(warning), "{output}");
     }
 }

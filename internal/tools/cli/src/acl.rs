@@ -100,12 +100,7 @@ pub async fn run(command: Command, context: &Context) -> Result {
     match command {
         Command::Add(flags) => {
             let acls = flags.new_acls()?;
-            let is_filter = |name: &&String| name.starts_with(MQTT_PREFIX) && has_mqtt_wildcard(name);
-            for name in flags.topic.iter().filter(is_filter) {
-                note(&format!(
-                    "Warning: {name:?} has no wildcards. For a filter, write mqtt+: instead of mqtt:."
-                ));
-            }
+            flags.warn_of_mqtt_wildcards();
             let created = context.admin().await?.create_acls(acls).await?.into_iter();
             let created = created.filter_map(|(acl, it)| context.check(it).map(|()| acl)).collect();
             context.print(&table(&created)).map(|()| warn_of_flaws(&created))
@@ -236,6 +231,15 @@ impl Flags {
 
     fn is_prefix(&self, kind: AclResourceType) -> bool {
         self.prefixed && kind != AclResourceType::Cluster
+    }
+
+    pub(crate) fn warn_of_mqtt_wildcards(&self) {
+        let is_filter = |name: &&String| name.starts_with(MQTT_PREFIX) && has_mqtt_wildcard(name);
+        for name in self.topic.iter().filter(is_filter) {
+            note(&format!(
+                "Warning: {name:?} has no wildcards. For a filter, write mqtt+: instead of mqtt:."
+            ));
+        }
     }
 
     pub(crate) fn new_acls(&self) -> Result<SortedSet<Acl>> {

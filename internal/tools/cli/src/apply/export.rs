@@ -8,7 +8,6 @@ use ottla_client::{
     },
 };
 use ottla_lean::{SortedMap, SortedSet};
-use ottla_mirror::OF_BROKERS;
 
 use super::settings::{self, DESCRIPTIONS_MAX, Settings, Wanted, value, with_unit};
 use crate::{
@@ -43,7 +42,7 @@ pub async fn run(context: &Context) -> Result {
 async fn topics(admin: &Admin, mut defaults: TopicDefaults, context: &Context) -> Result<Vec<String>> {
     let brokers = admin.describe_cluster().await?.brokers.len();
     let (mut topics, mut sections) = (admin.list_topics().await?, Vec::new());
-    topics.retain(|it| !it.is_internal && !OF_BROKERS.iter().any(|prefix| it.name.starts_with(prefix)));
+    topics.retain(|it| !it.is_internal && !settings::is_of_brokers(&it.name));
     for topics in topics.chunks(DESCRIPTIONS_MAX) {
         let described = admin.describe_topics(topics.iter().map(|it| &it.name)).await?;
         let configs = admin.describe_configs(topics.iter().map(|it| ConfigResource::topic(&it.name))).await?;

@@ -1,19 +1,20 @@
 //! The set-up that a file describes, and the checks that need no cluster.
 
-use std::{env, os::unix::ffi::OsStrExt, path::Path, str::FromStr};
+use std::{env, net::IpAddr, os::unix::ffi::OsStrExt, path::Path, str::FromStr};
 
 use ottla_cli_base::{acl_warnings::never_matches, units};
-use ottla_client::admin::{Acl, QuotaEntity};
+use ottla_client::admin::{Acl, QuotaEntity, QuotaName};
 use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
     document::{Document, Field, Lines, Section, at, unknown_key},
-    settings::Wanted,
+    settings::{Wanted, is_of_brokers},
 };
 use crate::{
     acl,
     failure::{Failure, Result},
     grant, home,
+    lookup::ORDER_VIEW,
     password::{self, PasswordError},
     position::Position,
     queue::create::{LETTERS_TOPIC, OFFSET_RESET, is_of_group, start_of},
@@ -48,6 +49,7 @@ pub struct Setup {
     pub users: Vec<User>,
     /// Each with its line. `None` if the file does not mention ACLs.
     pub acls: Option<SortedMap<Acl, usize>>,
+    /// The keys are [`canonical`].
     pub quotas: SortedMap<QuotaEntity, Quota>,
 }
 
@@ -74,6 +76,7 @@ pub struct User {
 }
 
 pub struct Quota {
+    pub entity: QuotaEntity,
     pub lines: Lines,
     pub values: SortedMap<String, f64>,
 }
@@ -81,6 +84,9 @@ pub struct Quota {
 /// Returns the set-up, and all mistakes in the file.
 pub fn read(path: &Path, needs_passwords: bool) -> Result<(Setup, Vec<Failure>)> {
     let text = text::read_up_to(path, Fallback::Refuse, FILE_MIB_MAX)?;
+    if text.trim().is_empty() {
+        note(&format!("warning: {} is empty.", path.display()));
+    }
     let mut document = Document::parse(path, &text, &["topics", "queues", "users", "acls", "quotas"])?;
     let mut setup = Setup::default();
     for section in document.named("topics") {
@@ -97,21 +103,51 @@ pub fn read(path: &Path, needs_passwords: bool) -> Result<(Setup, Vec<Failure>)>
     for section in document.listed("quotas").unwrap_or_default() {
         setup.add_quota(&section, &mut document);
     }
-    let mut names = SortedMap::new();
-    for (name, topic) in &setup.topics {
-        if let Some(other) = names.insert(name.replace('.', "_"), name) {
-            let message =
-                format!("the topics {name} and {other} collide, because brokers treat . and _ as equal");
-            document.refuse(topic.lines.section, Failure::usage(message));
-        }
-    }
+    setup.check_topics(&mut document);
     Ok((setup, document.into_mistakes()))
 }
 
+/// Gives all spellings of an IP address the same name. Ottla stores one spelling, and Apache Kafka stores the given one.
+pub fn canonical(entity: &QuotaEntity) -> QuotaEntity {
+    let mut entity = entity.clone();
+    if let Some(QuotaName::Named(name)) = entity.names.get_mut("ip")
+        && let Ok(address) = name.parse::<IpAddr>()
+    {
+        *name = address.to_canonical().to_string();
+    }
+    entity
+}
+
 impl Setup {
+    /// Finds conflicts between topics. The brokers cannot find them, because they check each new topic alone.
+    fn check_topics(&self, document: &mut Document<'_>) {
+        let (mut names, mut views) = (SortedMap::new(), SortedMap::new());
+        for (name, topic) in &self.topics {
+            let mut refuse = |topic: &Topic, message: String| {
+                document.refuse(topic.lines.section, Failure::usage(message))
+            };
+            let view = topic.settings.given.get(ORDER_VIEW).filter(|it| !it.is_empty());
+            for name in [name].into_iter().chain(view) {
+                if let Some(other) = names.insert(name.replace('.', "_"), name).filter(|it| *it != name) {
+                    refuse(
+                        topic,
+                        format!("the topics {name} and {other} collide: brokers treat . and _ as equal"),
+                    );
+                }
+            }
+            let Some(view) = view else { continue };
+            if let Some(other) = views.insert(view, name) {
+                refuse(topic, format!("{view} is already the view of {other}"));
+            }
+            if let Some(section) = self.topics.get(view).filter(|it| it.partitions > Some(1)) {
+                refuse(section, format!("{view} is the view of {name}, so it has one partition"));
+            }
+        }
+    }
+
     fn add_topic(&mut self, section: &Section, document: &mut Document<'_>) {
         let mut topic = Topic { lines: section.lines(), ..Topic::default() };
-        topic.settings.resets_others = true;
+        topic.settings.resets_others = !is_of_brokers(&section.name);
         document.read_fields(section, |key, field| {
             match key {
                 "partitions" => topic.partitions = Some(count(key, field)?),
@@ -230,11 +266,16 @@ impl Setup {
         if !is_valid {
             return;
         }
+        if let Some(user) = &clients.user {
+            warn_of_prefix(user);
+        }
         let entity = clients.entity();
         if entity.names.is_empty() {
             let message = "name the clients with user, client-id, ip, or one of their defaults";
             document.refuse(section.line, Failure::usage(message));
-        } else if let Some(other) = self.quotas.insert(entity, Quota { lines: section.lines(), values }) {
+        } else if let Some(other) =
+            self.quotas.insert(canonical(&entity), Quota { entity, lines: section.lines(), values })
+        {
             let message = format!("line {} already has the quotas of these clients", other.lines.section);
             document.refuse(section.line, Failure::usage(message));
         }
@@ -274,6 +315,7 @@ fn acls(section: &Section, document: &mut Document<'_>) -> Vec<(Acl, usize)> {
     if !is_valid {
         return Vec::new();
     }
+    flags.warn_of_mqtt_wildcards();
     for topic in &flags.topic {
         document.check(section.line, grant::check_mqtt_filter(topic, flags.prefixed));
     }

@@ -6,8 +6,9 @@ use futures_util::{StreamExt, stream};
 use ottla_client::{
     Admin, ErrorKind, KafkaBuilder,
     admin::{
-        Acl, AclFilter, AclPermission, AclResourceType, ConfigChanges, ConfigDescription, ConfigResource,
-        NewTopic, QuotaChanges, QuotaEntity, ScramMechanism, TopicDescription, UserDescription,
+        Acl, AclFilter, AclOperation, AclPermission, AclResourceType, ConfigChanges, ConfigDescription,
+        ConfigResource, NewTopic, QuotaChanges, QuotaEntity, ScramMechanism, TopicDescription,
+        UserDescription,
     },
     config::Sasl,
 };
@@ -15,7 +16,7 @@ use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use super::{
     document::{Lines, at},
-    file::{Queue, Quota, Setup, Topic, User},
+    file::{Queue, Quota, Setup, Topic, User, canonical},
     settings::{self, DESCRIPTIONS_MAX, Settings, Wanted},
     step::{Action, Change, Request, Stage, Step},
 };
@@ -24,12 +25,13 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup::{self, ORDER_VIEW},
-    queue::create::WORK_QUEUE,
+    queue::create::{WORK_QUEUE, warn_of_compaction},
     terminal::note,
     user::MECHANISMS,
 };
 
 const LOGINS_IN_FLIGHT_MAX: usize = 4;
+const OWN_USER: &str = "you log in as this user";
 
 /// Reports conflicts between the file and the cluster to `context`, and goes on.
 pub struct Planner<'a> {
@@ -81,17 +83,16 @@ impl Planner<'_> {
             for (&(name, topic), ((_, described), (_, config))) in
                 topics.iter().zip(described.into_iter().zip(configs))
             {
+                if topic.settings.compacts_queue(config.as_ref().ok()) {
+                    warn_of_compaction(name);
+                }
                 let planned = match (described, config) {
                     (Err(error), _) if error.kind() == ErrorKind::UnknownTopic => {
-                        Ok(match views.contains(&name) {
-                            true => vec![configure_view(
-                                name,
-                                topic,
-                                &topic.settings.of_new_view(),
-                                additions("topic", name, &topic.settings.given),
-                            )],
-                            false => vec![create(name, topic)],
-                        })
+                        Ok(vec![if views.contains(&name) {
+                            new_view(name, topic)
+                        } else {
+                            create(name, topic)
+                        }])
                     }
                     (Err(error), _) | (_, Err(error)) => Err(error.into()),
                     (Ok(described), Ok(config)) => Ok(self.alter(topic, &described, &config, brokers)),
@@ -101,7 +102,14 @@ impl Planner<'_> {
                     touched_views.extend(topic.settings.given.get(ORDER_VIEW).cloned());
                 }
                 if touched_views.contains(name) && planned.iter().all(|it| it.stage != Stage::Views) {
-                    planned.push(configure_view(name, topic, &topic.settings.given, Vec::new()));
+                    // The view follows a change of its topic, so this restores the values of the file.
+                    let request = Request::Configure(set_all(name, &topic.settings.given));
+                    planned.push(Step {
+                        stage: Stage::Views,
+                        lines: topic.lines.clone(),
+                        request,
+                        changes: Vec::new(),
+                    });
                 }
                 steps.extend(planned);
             }
@@ -183,10 +191,13 @@ impl Planner<'_> {
 
     async fn quotas(&self, quotas: &SortedMap<QuotaEntity, Quota>) -> Result<Vec<Step>> {
         let present = self.admin.describe_quotas(QuotaEntity::new()).await?;
-        let mut present = SortedMap::from_iter(present.into_iter().map(|it| (it.entity, it.values)));
+        let mut present = SortedMap::from_iter(
+            present.into_iter().map(|it| (canonical(&it.entity), (it.entity, it.values))),
+        );
         let mut steps = Vec::new();
-        for (entity, Quota { lines, values }) in quotas {
-            let old = present.remove(entity).unwrap_or_default();
+        for (clients, Quota { entity, lines, values }) in quotas {
+            let (entity, old) =
+                &present.remove(clients).unwrap_or_else(|| (entity.clone(), Default::default()));
             let (mut request, mut changes) = (QuotaChanges::of(entity.clone()), Vec::new());
             for key in SortedSet::from_iter(old.keys().chain(values.keys())) {
                 let (old, new) = (old.get(key), values.get(key));
@@ -223,22 +234,23 @@ impl Planner<'_> {
         while let Some((has_password, User { name, lines, password })) = logins.next().await {
             let (has_password, present) = (has_password?, present.get(name));
             untried += usize::from(has_password.is_none() && password.is_some());
-            let mut mechanisms = Vec::from(MECHANISMS.map(|it| it.0));
-            if let Some(present) = present.filter(|_| has_password != Some(false)) {
-                // An interrupted run may have set only one.
-                mechanisms
-                    .retain(|wanted| present.credentials.iter().all(|it| it.mechanism != Some(*wanted)));
-            }
             let is_own = self.context.user().as_ref() == Some(name);
-            let change = match (present, &mechanisms[..]) {
-                (_, []) => continue,
-                (None, _) => Change::new(Action::Add, "user", name),
-                (_, [missing]) => {
-                    let missing = MECHANISMS.iter().find(|it| it.0 == *missing).map(|it| it.1.to_owned());
-                    Change::of_value("user", name, "mechanism", None, missing)
+            let [(first, _), (last, last_name)] = MECHANISMS;
+            let (change, mechanisms) = match present {
+                None => (Change::new(Action::Add, "user", name), vec![first, last]),
+                Some(_) if has_password == Some(false) => {
+                    let change = Change::of_value("user", name, "password", None, None);
+                    (change.with_risk(is_own.then_some(OWN_USER)), vec![first, last])
                 }
-                _ => Change::of_value("user", name, "password", None, None)
-                    .with_risk(is_own.then_some("you log in as this user")),
+                Some(present) if present.credentials.iter().any(|it| it.mechanism == Some(last)) => continue,
+                // An interrupted run may have set only the first mechanism.
+                Some(_) => {
+                    let change = Change::of_value("user", name, "mechanism", None, Some(last_name.into()));
+                    (
+                        change.with_risk(has_password.is_none().then_some("can add a second password")),
+                        vec![last],
+                    )
+                }
             };
             steps.push(Step {
                 stage: if is_own { Stage::OwnPassword } else { Stage::Users },
@@ -286,32 +298,36 @@ impl Planner<'_> {
 
     async fn acls(&self, wanted: &SortedMap<Acl, usize>) -> Result<Vec<Step>> {
         let own = self.context.user().map(|it| format!("User:{it}"));
+        let is_own = |acl: &Acl| own.as_ref() == Some(&acl.principal);
         let (mut missing, mut extra) = (wanted.clone(), SortedMap::<_, Vec<_>>::new());
         for stored in self.admin.describe_acls(AclFilter::all()).await? {
             // No file could keep such an ACL, so its absence is no request to remove it.
             let Some(acl) = acl::as_added(&stored) else { continue };
             missing.remove(&acl);
-            let stage = match acl.permission {
-                _ if wanted.contains_key(&acl) => continue,
-                AclPermission::Deny => Stage::RemoveDenials,
-                _ if own.as_ref() == Some(&acl.principal) => Stage::RemoveOwnGrants,
-                _ => Stage::RemoveGrants,
-            };
-            extra.entry(stage).or_default().push(stored);
+            if !wanted.contains_key(&acl) {
+                let (_, stage) = stages(&acl);
+                extra.entry(stage).or_default().push(stored);
+            }
         }
-        // The first ACL for the cluster can lock this command out, so all of them begin the first request.
-        let is_of_cluster = |acl: &Acl| acl.resource_type == AclResourceType::Cluster;
-        let (mut denials, grants): (Vec<_>, _) = missing
-            .into_iter()
-            .partition(|(acl, _)| acl.permission == AclPermission::Deny || is_of_cluster(acl));
-        denials.lean_sort_by_key(|(acl, line)| (!is_of_cluster(acl), *line));
-        let mut steps = Vec::new();
-        for (stage, acls) in [(Stage::AddDenials, denials), (Stage::AddGrants, grants)] {
-            let changes =
-                acls.iter().map(|it| Change::new(Action::Add, "acl", acl::in_words(&it.0))).collect();
+        let (mut new, mut steps) = (SortedMap::<_, Vec<_>>::new(), Vec::new());
+        for (acl, line) in missing {
+            let (stage, _) = stages(&acl);
+            new.entry(stage).or_default().push((acl, line));
+        }
+        for (stage, acls) in new {
+            let changes = Vec::from_iter(acls.iter().map(|(acl, _)| {
+                let locks_out = stage == Stage::AddClusterAcls
+                    && acl.permission == AclPermission::Deny
+                    && matches!(
+                        acl.operation,
+                        AclOperation::All | AclOperation::Alter | AclOperation::Describe
+                    )
+                    && (is_own(acl) || acl.principal == "User:*");
+                Change::new(Action::Add, "acl", acl::in_words(acl))
+                    .with_risk(locks_out.then_some("can lock you out"))
+            }));
             steps.push(Step { stage, lines: Lines::default(), request: Request::AddAcls(acls), changes });
         }
-        steps.retain(|it| !it.changes.is_empty());
         if !self.remove_acls && !extra.is_empty() {
             let count: usize = extra.values().map(Vec::len).sum();
             note(&format!(
@@ -320,18 +336,22 @@ impl Planner<'_> {
             return Ok(steps);
         }
         for (stage, acls) in extra {
-            let risk = Some(if stage == Stage::RemoveOwnGrants {
-                "you log in as this user"
-            } else {
-                "not in the file"
-            });
-            let changes = acls
-                .iter()
-                .map(|it| Change::new(Action::Remove, "acl", acl::in_words(it)).with_risk(risk))
-                .collect();
+            let changes = Vec::from_iter(acls.iter().map(|acl| {
+                let risk = if is_own(acl) { OWN_USER } else { "not in the file" };
+                Change::new(Action::Remove, "acl", acl::in_words(acl)).with_risk(Some(risk))
+            }));
             steps.push(Step { stage, lines: Lines::default(), request: Request::RemoveAcls(acls), changes });
         }
         Ok(steps)
+    }
+}
+
+/// The stages that add and remove an ACL.
+fn stages(acl: &Acl) -> (Stage, Stage) {
+    match (acl.resource_type, acl.permission) {
+        (AclResourceType::Cluster, _) => (Stage::AddClusterAcls, Stage::RemoveClusterAcls),
+        (_, AclPermission::Deny) => (Stage::AddDenials, Stage::RemoveDenials),
+        _ => (Stage::AddGrants, Stage::RemoveGrants),
     }
 }
 
@@ -346,11 +366,18 @@ fn create(name: &str, topic: &Topic) -> Step {
     Step { stage: Stage::Topics, lines: topic.lines.clone(), request, changes }
 }
 
-/// Sets values after the view has followed its topic.
-fn configure_view(name: &str, view: &Topic, settings: &Settings, changes: Vec<Change>) -> Step {
-    let none = ConfigChanges::of(ConfigResource::topic(name));
-    let request = settings.iter().fold(none, |all, (key, value)| all.set(key, value));
-    Step { stage: Stage::Views, lines: view.lines.clone(), request: Request::Configure(request), changes }
+/// Configures a view after the broker has created it together with its topic.
+fn new_view(name: &str, view: &Topic) -> Step {
+    let settings = view.settings.of_new_view();
+    let as_topic = settings.iter().fold(NewTopic::new(name), |new, (key, value)| new.setting(key, value));
+    let request = Request::ConfigureNewView(set_all(name, &settings), as_topic);
+    let changes = additions("topic", name, &view.settings.given);
+    Step { stage: Stage::Views, lines: view.lines.clone(), request, changes }
+}
+
+fn set_all(topic: &str, settings: &Settings) -> ConfigChanges {
+    let none = ConfigChanges::of(ConfigResource::topic(topic));
+    settings.iter().fold(none, |all, (key, value)| all.set(key, value))
 }
 
 /// All settings change in one request, because a mix of old and new values can delete records.

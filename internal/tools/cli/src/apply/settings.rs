@@ -3,6 +3,7 @@
 use ottla_cli_base::units;
 use ottla_client::admin::{ConfigDescription, ConfigEntry, ConfigSource};
 use ottla_lean::{SortedMap, SortedSet};
+use ottla_mirror::OF_BROKERS;
 
 use crate::{
     lookup::{ORDER_TOPIC, SCHEDULE_TARGET},
@@ -61,7 +62,9 @@ impl Wanted {
 
     /// The settings to change in an existing object. `None` resets one.
     pub fn differences(&self, present: &ConfigDescription) -> SortedMap<String, Option<String>> {
-        let (own, of_new, mut wanted) = (own(present), self.of_new(), SortedMap::new());
+        let (own, mut wanted) = (own(present), SortedMap::new());
+        let mut of_new = self.defaults_of_omitted_queues(&own);
+        of_new.extend(self.of_new());
         // The broker derives the other settings of a view from its topic.
         let is_view = value(present, ORDER_TOPIC).is_some();
         if self.resets_others && !is_view {
@@ -74,6 +77,28 @@ impl Wanted {
             !old.zip(new.as_deref()).is_some_and(|(old, new)| is_same(old, new))
         });
         wanted
+    }
+
+    /// A topic can serve a queue that the file omits. It keeps the defaults for that, until the file turns its switch off.
+    fn defaults_of_omitted_queues(&self, own: &Settings) -> Settings {
+        let stays_on =
+            |name: &str| !self.given.contains_key(name) && is_on(own.get(name).map(String::as_str));
+        let mut defaults = Self::default();
+        if stays_on(WAITS.0) {
+            defaults.hold_jobs();
+        }
+        if stays_on(TAKES_LETTERS.0) {
+            defaults.hold_dead_letters();
+        }
+        defaults.of_new()
+    }
+
+    /// Whether a queue of the file uses this topic, and the topic will be compacted.
+    pub fn compacts_queue(&self, present: Option<&ConfigDescription>) -> bool {
+        let old =
+            present.and_then(|it| it.get(NO_COMPACTION.0)).filter(|it| !(self.resets_others && is_own(it)));
+        let policy = self.given.get(NO_COMPACTION.0).or_else(|| old?.value.as_ref());
+        !self.required.is_empty() && policy.is_some_and(|it| it.contains("compact"))
     }
 
     /// The settings that a file must give to describe an existing object.
@@ -92,6 +117,11 @@ impl Wanted {
 pub fn own(present: &ConfigDescription) -> Settings {
     let own = present.entries.iter().filter(|it| is_own(it) && !it.name.ends_with(".throttled.replicas"));
     own.filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect()
+}
+
+/// Whether the brokers keep their own data in this topic.
+pub fn is_of_brokers(topic: &str) -> bool {
+    OF_BROKERS.iter().any(|prefix| topic.starts_with(prefix))
 }
 
 /// The value that applies now.
@@ -125,7 +155,6 @@ pub fn with_unit(name: &str, value: &str) -> String {
 
 /// An unknown limit or policy counts as the worst one.
 fn risk_of(name: &str, old: Option<&str>, new: Option<&str>) -> Option<&'static str> {
-    let is_on = |value: Option<&str>| value.is_some_and(|it| it.eq_ignore_ascii_case("true"));
     let turns_off = is_on(old) && !is_on(new);
     let limit = |value: Option<&str>| Some(u64::try_from(value?.parse::<i64>().ok()?).unwrap_or(u64::MAX));
     let deletes = match name {
@@ -149,6 +178,10 @@ fn is_same(old: &str, new: &str) -> bool {
     let is_same_integer = old.parse::<i64>().is_ok_and(|it| new.parse() == Ok(it));
     let is_same_flag = old.parse::<bool>().is_ok() && old.eq_ignore_ascii_case(new);
     is_same_fraction || is_same_integer || is_same_flag || elements(old) == elements(new)
+}
+
+fn is_on(value: Option<&str>) -> bool {
+    value.is_some_and(|it| it.eq_ignore_ascii_case("true"))
 }
 
 fn elements(list: &str) -> SortedSet<&str> {

@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::Path, slice};
 
 use ottla_client::{
-    Admin, Error, ErrorKind,
+    Admin, Error,
     admin::{Acl, AclFilter, ConfigChanges, NewPartitions, NewTopic, QuotaChanges, ScramMechanism},
 };
 
@@ -34,15 +34,16 @@ pub enum Stage {
     /// Workers take the start offsets as the sign that a queue exists.
     QueueStarts,
     Quotas,
-    Users,
-    /// A grant must never apply without the denials that limit it.
+    /// Neither a new user nor a grant may exist without the denials that limit it.
     AddDenials,
+    Users,
     AddGrants,
+    /// Only the ACLs for the cluster decide whether the command may change users and ACLs, so they follow the others.
+    AddClusterAcls,
     RemoveGrants,
     RemoveDenials,
-    /// The command may lose its access here.
     OwnPassword,
-    RemoveOwnGrants,
+    RemoveClusterAcls,
 }
 
 pub struct Step {
@@ -56,6 +57,8 @@ pub enum Request {
     CreateTopic(String, NewTopic),
     Grow(String, i32),
     Configure(ConfigChanges),
+    /// The view does not exist yet, so the brokers check its settings as those of a new topic.
+    ConfigureNewView(ConfigChanges, NewTopic),
     StartQueue {
         queue: String,
         topic: String,
@@ -95,15 +98,14 @@ impl Step {
     /// Asks the brokers whether they would accept the step, if the protocol can do that.
     pub async fn validate(&self, admin: &Admin, path: &Path) -> Result {
         let result = match &self.request {
-            Request::CreateTopic(_, topic) => admin.validate_topic(topic.clone()).await,
+            Request::CreateTopic(_, topic) | Request::ConfigureNewView(_, topic) => {
+                admin.validate_topic(topic.clone()).await
+            }
             Request::Configure(changes) => admin.validate_configs(changes.clone()).await,
             Request::SetQuotas(changes) => admin.validate_quotas(changes.clone()).await,
             _ => Ok(()),
         };
-        match result {
-            Err(error) if self.stage == Stage::Views && error.kind() == ErrorKind::UnknownTopic => Ok(()),
-            result => result.map_err(|error| self.lines.locate(path, refusal(error))),
-        }
+        result.map_err(|error| self.lines.locate(path, refusal(error)))
     }
 
     pub async fn execute(&self, admin: &Admin, path: &Path) -> Result {
@@ -124,7 +126,9 @@ impl Step {
                 admin.create_partitions([NewPartitions::increase_to(name, *total)]).await?.remove(0).1?;
                 lookup::wait_until_known(admin, slice::from_ref(name), *total as usize).await;
             }
-            Request::Configure(changes) => admin.alter_configs([changes.clone()]).await?.remove(0).1?,
+            Request::Configure(changes) | Request::ConfigureNewView(changes, _) => {
+                admin.alter_configs([changes.clone()]).await?.remove(0).1?
+            }
             Request::StartQueue { queue, topic, start } => {
                 queue::create::begin(admin, queue, topic, *start).await?
             }
@@ -183,8 +187,10 @@ impl Change {
         let mut line = format!("{} {} {}", self.action.word_and_sign().1, self.kind, self.name);
         if let Some(setting) = &self.setting {
             line += &format!(": {setting}");
-            line.extend(self.new.iter().map(|it| format!(" = {}", with_unit(setting, it))));
-            line.extend(self.old.iter().map(|it| format!(" (was {})", with_unit(setting, it))));
+            let shown =
+                |value: &str| if value.is_empty() { "\"\"".into() } else { with_unit(setting, value) };
+            line.extend(self.new.iter().map(|it| format!(" = {}", shown(it))));
+            line.extend(self.old.iter().map(|it| format!(" (was {})", shown(it))));
         }
         line.extend(self.risk.map(|it| format!("  ! {it}")));
         format!("{}\n", escaped(&line))

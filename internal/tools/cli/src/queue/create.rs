@@ -126,6 +126,13 @@ pub fn default_letters(queue: &str) -> String {
     format!("dlq.{queue}")
 }
 
+/// Warns that a topic of a queue is compacted.
+pub fn warn_of_compaction(topic: &str) {
+    terminal::note(&format!(
+        "warning: topic {topic} is compacted, so a record can replace an earlier one with its key."
+    ));
+}
+
 /// Lets a queue begin to read a topic.
 pub async fn begin(admin: &Admin, queue: &str, topic: &str, start: Position) -> Result {
     Setup { admin, has_changed: false }.add_offsets(queue, topic, start).await
@@ -151,9 +158,7 @@ impl Setup<'_> {
                 }
                 let policy = self.settings(&ConfigResource::topic(name), &[NO_COMPACTION.0]).await?;
                 if policy.iter().flat_map(|it| &it.value).any(|it| it.contains("compact")) {
-                    terminal::note(&format!(
-                        "warning: topic {name} is compacted, so a record can replace an earlier one with its key."
-                    ));
+                    warn_of_compaction(name);
                 }
                 return Ok(());
             }
