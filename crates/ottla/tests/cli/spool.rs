@@ -75,6 +75,15 @@ fn lines_flow_while_the_disk_takes_nothing() {
 }
 
 #[test]
+fn lines_flow_while_nobody_reads_the_warnings() {
+    let (cluster, shell) = start(1);
+    let _hook =
+        cluster.on_request(Filter::api(ApiKey::PRODUCE).times(1), Action::Fail(ErrorCode::INVALID_RECORD));
+    let block = "mkfifo errors; exec 3<>errors; dd if=/dev/zero of=errors oflag=nonblock 2>/dev/null";
+    shell.check(&format!("{block}; seq 2 | {PRODUCE}"), "t\t2\t0\t0");
+}
+
+#[test]
 fn no_line_ends_the_command() {
     let (cluster, shell) = start(1);
     let input = r"printf '\xff\xfe\0\n\n%02500000d\nend' 0";
@@ -132,5 +141,6 @@ fn lines_leave_a_partition_without_a_leader_before_the_spool_is_full() {
     cluster.remove_leader("t", partition);
     write(&child, &"x".repeat(600_000));
     finish(child, "t\t2\t0\t0");
-    assert_eq!(cluster.records("t", 1 - partition).len(), 1);
+    // The first line is there too if its answer came late.
+    shell.check(&format!("{CONSUME} -p {} -f '%S\\n' | tail -1", 1 - partition), "600000");
 }

@@ -8,6 +8,7 @@ use std::{
     collections::VecDeque,
     fs::{self, File},
     io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
+    iter, mem,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
 };
@@ -63,18 +64,21 @@ enum Part {
 }
 
 impl Backlog {
-    /// An empty backlog for this command's input. A full disk is no error.
+    /// An empty backlog for this command's input. A wrong path is an error, but a failing disk is not.
     pub fn create(spool: &Path, bytes_max: u64) -> io::Result<Self> {
+        use ErrorKind::{AlreadyExists, NotADirectory, NotFound, PermissionDenied};
         let (folder, problem) = match Folder::create(spool) {
-            Ok(folder) => {
+            Ok(mut folder) => {
                 // This reserves the file's block before the disk fills.
                 let problem = folder.save(Progress::default()).err();
                 (Some(folder), problem)
             }
-            Err(error) if folder::is_full(&error) || error.kind() == ErrorKind::ReadOnlyFilesystem => {
-                (None, Some(error))
+            Err(error)
+                if matches!(error.kind(), AlreadyExists | NotADirectory | NotFound | PermissionDenied) =>
+            {
+                return Err(error);
             }
-            Err(error) => return Err(error),
+            Err(error) => (None, Some(error)),
         };
         let backlog = Self(Mutex::new(Contents {
             spool: spool.into(),
@@ -105,7 +109,8 @@ impl Backlog {
     /// Keeps or drops the frames of the next `count` lines.
     pub fn append(&self, frames: &[u8], count: u64) {
         let mut contents = self.lock();
-        if let Err(error) = contents.write(frames) {
+        let first_line = contents.progress.read;
+        if let Err(error) = contents.write(first_line, frames) {
             (contents.open, contents.problem) = (None, Some(error));
             if !contents.keep_in_memory(frames) {
                 contents.dropped += count;
@@ -113,6 +118,17 @@ impl Backlog {
         }
         contents.progress.read += count;
         contents.save();
+    }
+
+    /// Counts the next lines as dropped, because the disk was too slow for them.
+    pub fn skip(&self, count: u64) {
+        if count > 0 {
+            let mut contents = self.lock();
+            contents.problem = Some(io::Error::other("its disk is too slow"));
+            contents.dropped += count;
+            contents.progress.read += count;
+            contents.save();
+        }
     }
 
     /// Reads the oldest lines, as long as they `fit`, but at least one. Returns `None` if nothing is left. The batch is
@@ -182,14 +198,12 @@ impl Backlog {
         let mut contents = self.lock();
         let Progress { read, sent } = contents.progress;
         let is_sent = sent >= read && contents.disk_bytes + contents.memory_bytes == contents.offset;
-        for part in std::mem::take(&mut contents.parts) {
+        for part in mem::take(&mut contents.parts) {
             if let Part::Memory { frames } = part {
-                let mut frames = Bytes::from(frames);
-                while let Some(line) = Line::decode(&mut frames, false) {
-                    contents.dropped += u64::from(line.number >= sent);
-                }
+                contents.write_or_drop(frames.into());
             }
         }
+        contents.save();
         let folder = contents.folder.take().filter(Folder::exists);
         folder.map_or(Ok(()), |it| if is_sent { it.remove() } else { it.sync() })
     }
@@ -231,7 +245,7 @@ impl Contents {
     }
 
     /// Writes all frames or none.
-    fn write(&mut self, frames: &[u8]) -> io::Result<()> {
+    fn write(&mut self, first_line: u64, frames: &[u8]) -> io::Result<()> {
         let added = frames.len() as u64;
         if self.others_bytes + self.disk_bytes + added > self.bytes_max {
             return Err(io::Error::other("it has reached --spool-size"));
@@ -245,7 +259,7 @@ impl Contents {
         } else {
             let folder =
                 self.folder.take().filter(Folder::exists).map_or_else(|| Folder::create(&self.spool), Ok)?;
-            let path = self.folder.insert(folder).file(self.progress.read);
+            let path = self.folder.insert(folder).file(first_line);
             let mut file = File::create_new(&path)?;
             file.write_all(frames).inspect_err(|_| drop(fs::remove_file(&path)))?;
             self.parts.push_back(Part::File { path, bytes: added });
@@ -253,6 +267,18 @@ impl Contents {
         }
         self.disk_bytes += added;
         Ok(())
+    }
+
+    /// Gives a part from memory its own file, if the disk has recovered.
+    fn write_or_drop(&mut self, frames: Bytes) {
+        let (mut rest, sent) = (frames.clone(), self.progress.sent);
+        let mut unsent = iter::from_fn(|| Line::decode(&mut rest, false)).filter(|it| it.number >= sent);
+        self.open = None;
+        if let Some(first) = unsent.next()
+            && self.write(first.number, &frames).is_err()
+        {
+            self.dropped += 1 + unsent.count() as u64;
+        }
     }
 
     /// This keeps the lines flowing while the disk fails and the brokers work.
@@ -271,7 +297,7 @@ impl Contents {
     }
 
     fn save(&mut self) {
-        if let Some(Err(error)) = self.folder.as_ref().map(|it| it.save(self.progress)) {
+        if let Some(Err(error)) = self.folder.as_mut().map(|it| it.save(self.progress)) {
             self.problem = Some(error);
         }
     }
@@ -306,6 +332,8 @@ fn read_window(path: &Path, offset: u64, length: u64) -> io::Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*, sample::Index, test_runner::RngSeed};
+
     use super::*;
 
     /// A directory that is removed afterwards.
@@ -316,9 +344,10 @@ mod tests {
             Self(std::env::temp_dir().join(format!("ottla-backlog-{name}-{}", std::process::id())))
         }
 
-        /// Copies the folder first: a child process of another test can inherit the lock of the original.
-        fn restart(&self, backlog: &Backlog) -> Backlog {
-            let (from, to) = (backlog.lock().folder.take().unwrap().path, self.0.join("copy"));
+        /// Adopts a copy of the newest folder: a child process of another test can inherit the lock of the original.
+        fn restart(&self) -> Backlog {
+            let (_, from) = folder::folders(&self.0).unwrap().into_iter().last().unwrap();
+            let to = self.0.join("copy");
             fs::create_dir(&to).unwrap();
             for file in fs::read_dir(&from).unwrap().flatten() {
                 fs::copy(file.path(), to.join(file.file_name())).unwrap();
@@ -333,12 +362,14 @@ mod tests {
         }
     }
 
+    fn frame(number: u64, bytes: usize) -> Vec<u8> {
+        let mut frame = Vec::new();
+        Line { number, read_at_ms: 7, text: vec![b'x'; bytes].into() }.encode(&mut frame);
+        frame
+    }
+
     fn append(backlog: &Backlog, numbers: std::ops::Range<u64>, bytes: usize) {
-        for number in numbers {
-            let mut frame = Vec::new();
-            Line { number, read_at_ms: 7, text: vec![b'x'; bytes].into() }.encode(&mut frame);
-            backlog.append(&frame, 1);
-        }
+        numbers.for_each(|number| backlog.append(&frame(number, bytes), 1));
     }
 
     /// The numbers of the lines. A gap appears as its negative size.
@@ -384,9 +415,63 @@ mod tests {
                 expected[at / 30] = -1;
             }
             fs::remove_file(&path).and_then(|()| fs::write(&path, bytes)).unwrap();
-            assert_eq!(drain(&spool.restart(&backlog)), expected, "{at}, {is_cut}");
+            assert_eq!(drain(&spool.restart()), expected, "{at}, {is_cut}");
             assert_eq!(drain(&backlog), expected, "{at}, {is_cut}");
         }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        /// The long lines put frames across the end of a window.
+        #[test]
+        fn random_damage_costs_only_the_damaged_lines(
+            sizes in vec(prop_oneof![9 => 0..40usize, 1 => LINE_BYTES_MAX - 90..=LINE_BYTES_MAX], 1..12),
+            edits in vec((any::<Index>(), 0..40usize, 0..40usize, noise()), 0..5),
+        ) {
+            let frames = Vec::from_iter((0..).zip(sizes).map(|(number, bytes)| frame(number, bytes)));
+            let mut damaged = frames.clone();
+            for (line, start, removed, inserted) in edits {
+                let frame = line.get_mut(&mut damaged);
+                frame.splice(start.min(frame.len())..(start + removed).min(frame.len()), inserted);
+            }
+            let file = damaged.concat();
+            let is_intact = |number: &i64| memchr::memmem::find(&file, &frames[*number as usize]).is_some();
+            let intact = Vec::from_iter((0..frames.len() as i64).filter(is_intact));
+
+            let spool = TestSpool::new("random");
+            Backlog::create(&spool.0, 1 << 30).unwrap().append(&file, frames.len() as u64);
+            let (gaps, lines): (Vec<_>, Vec<_>) = drain(&spool.restart()).into_iter().partition(|it| *it < 0);
+            prop_assert_eq!(-gaps.iter().sum::<i64>(), (frames.len() - intact.len()) as i64);
+            prop_assert_eq!(lines, intact);
+        }
+    }
+
+    /// Random bytes, zeros, or the header of a line that does not follow.
+    fn noise() -> impl Strategy<Value = Vec<u8>> {
+        prop_oneof![
+            vec(any::<u8>(), 0..40),
+            (0..2 * LINE_BYTES_MAX).prop_map(|bytes| vec![0; bytes]),
+            (0..2 * LINE_BYTES_MAX as u32).prop_map(|bytes| [
+                &b"\xffOSP1234"[..],
+                &bytes.to_be_bytes(),
+                &[0; 16]
+            ]
+            .concat()),
+        ]
+    }
+
+    #[test]
+    fn a_disk_that_has_recovered_gets_the_lines_from_memory_and_the_progress() {
+        let spool = TestSpool::new("recovered");
+        let backlog = Backlog::create(&spool.0, 0).unwrap();
+        append(&backlog, 0..3, 1);
+        backlog.remove(&backlog.peek(|_| false).unwrap().unwrap());
+        backlog.lock().bytes_max = 1 << 20;
+        append(&backlog, 3..4, 1);
+        backlog.skip(5);
+        backlog.close().unwrap();
+        assert_eq!((drain(&spool.restart()), backlog.dropped()), (vec![1, 2, 3, -5], 5));
     }
 
     #[test]
@@ -400,7 +485,7 @@ mod tests {
             if is_lost {
                 fs::write(spool.0.join("v1-0000000001/progress"), [1; 20]).unwrap();
             }
-            assert_eq!(drain(&spool.restart(&backlog)), expected);
+            assert_eq!(drain(&spool.restart()), expected);
         }
     }
 
@@ -413,7 +498,7 @@ mod tests {
         assert_eq!((folder::bytes(&spool.0, None), backlog.dropped()), (2 * 900_028, 4));
         assert_eq!(drain(&backlog), [0, 1, 2, -4]);
         append(&backlog, 7..12, 900_000);
-        assert_eq!(drain(&spool.restart(&backlog)), [7, -4]);
+        assert_eq!(drain(&spool.restart()), [7, -4]);
     }
 
     #[test]
@@ -423,7 +508,7 @@ mod tests {
         append(&backlog, 0..2, 1);
         fs::remove_dir_all(&spool.0).unwrap();
         append(&backlog, 2..3, 1);
-        assert_eq!(drain(&spool.restart(&backlog)), [-2, 2]);
+        assert_eq!(drain(&spool.restart()), [-2, 2]);
         assert_eq!(drain(&backlog), [-2, 2]);
     }
 }

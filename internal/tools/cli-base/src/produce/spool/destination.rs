@@ -19,12 +19,12 @@ use ottla_client::{
 use super::{
     backlog::Backlog,
     frame::{LINE_BYTES_MAX, Line},
-    warning::Warning,
+    warning::{self, Warning},
 };
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result, in_words},
-    lookup, terminal,
+    lookup,
 };
 
 /// The header of a record that counts missing lines.
@@ -43,8 +43,6 @@ pub struct Layout {
     pub fixed: Record,
     pub compression: Option<String>,
     pub request_bytes_max: usize,
-    /// Chooses the partition if `fixed` has neither a partition nor a key.
-    pub seed: usize,
 }
 
 pub struct Destination<'a> {
@@ -60,6 +58,8 @@ pub struct Destination<'a> {
     client: Client,
     on_failure: mpsc::Sender<(Record, Error)>,
     failed: mpsc::Receiver<(Record, Error)>,
+    /// Chooses the partition if the flags name neither a partition nor a key.
+    seed: usize,
     partition: Option<i32>,
     batch_bytes: usize,
     leaderless_since: Option<Instant>,
@@ -75,8 +75,12 @@ struct Client {
 
 impl Layout {
     /// The longest line that fits into a record.
-    pub fn line_bytes_max(&self) -> usize {
-        self.batch_bytes().saturating_sub(self.record_overhead())
+    pub fn line_bytes_max(&self) -> Result<usize> {
+        // The record that counts dropped lines must fit.
+        let bytes = self.batch_bytes().checked_sub(self.record_overhead()).filter(|it| *it >= 200);
+        bytes.ok_or_else(|| {
+            Failure::usage("max.request.size leaves no space for a line beside the key and the headers")
+        })
     }
 
     /// Leaves space for the headers of the batch.
@@ -96,14 +100,10 @@ impl<'a> Destination<'a> {
     pub fn new(
         context: &'a Context,
         layout: Layout,
+        seed: usize,
         own: &'a Backlog,
         is_pending: &'a Cell<bool>,
     ) -> Result<Self> {
-        if layout.line_bytes_max() < 200 {
-            return Err(Failure::usage(
-                "max.request.size leaves no space for a line beside the key and the headers",
-            ));
-        }
         let (on_failure, failed) = mpsc::channel();
         Ok(Self {
             written: 0,
@@ -112,6 +112,7 @@ impl<'a> Destination<'a> {
             client: Client::new(context, &layout, on_failure.clone())?,
             on_failure,
             failed,
+            seed,
             partition: layout.fixed.partition,
             batch_bytes: layout.batch_bytes(),
             context,
@@ -204,7 +205,7 @@ impl<'a> Destination<'a> {
         }
         self.leaderless_since = None;
         if mem::take(&mut self.has_warned) {
-            terminal::note("The cluster takes the lines again.");
+            warning::note("The cluster takes the lines again.");
         }
         too_large
     }
@@ -240,7 +241,13 @@ impl<'a> Destination<'a> {
         let may_choose = fixed.partition.is_none() && fixed.key.is_none();
         let described = self.client.kafka.admin().describe_topics([&*fixed.topic]).await;
         let is_shut_out = described.as_ref().is_err_and(|error| error.kind() == ErrorKind::Auth);
-        let topic = described.and_then(|mut topics| topics.remove(0).1).map_err(Failure::from);
+        let topic = described.and_then(|mut topics| topics.remove(0).1).map_err(|error| {
+            if error.kind() != ErrorKind::UnknownTopic {
+                return error.into();
+            }
+            let remedy = "use `ottla topic create`, or add -X allow.auto.create.topics=true";
+            Failure::new(Exit::NotFound, format!("there is no topic {}; {remedy}", fixed.topic))
+        });
         match topic.and_then(|it| lookup::partitions(&it, fixed.partition.as_slice()).map(|_| it)) {
             Ok(topic) if may_choose => self.choose_partition(&topic.partitions),
             Ok(_) => {}
@@ -274,7 +281,7 @@ impl<'a> Destination<'a> {
                 return;
             }
         }
-        let (before, from) = all.split_at(self.layout.seed % all.len().max(1));
+        let (before, from) = all.split_at(self.seed % all.len().max(1));
         let led = from.iter().chain(before).find(|it| it.leader.is_some());
         if let Some(next) = led.or(from.first().filter(|_| self.partition.is_none()))
             && self.partition.replace(next.partition).is_some()

@@ -61,14 +61,8 @@ impl Folder {
         if !is_at(&lock, &path) {
             return Ok(None);
         }
-        let progress = match File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path.join(PROGRESS))
-        {
-            Err(error) if is_full(&error) => None,
+        let progress = match open_progress(&path) {
+            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => None,
             file => Some(file?),
         };
         Ok(Some(Self { path, lock, progress }))
@@ -94,10 +88,11 @@ impl Folder {
     }
 
     /// Overwrites the file in place, which usually works on a full disk too.
-    pub fn save(&self, progress: Progress) -> io::Result<()> {
+    pub fn save(&mut self, progress: Progress) -> io::Result<()> {
         let mut bytes = [progress.read, progress.sent].map(u64::to_be_bytes).concat();
         bytes.extend(checksum(&bytes).to_be_bytes());
-        self.progress.as_ref().ok_or(ErrorKind::StorageFull)?.write_all_at(&bytes, 0)
+        let file = self.progress.take().map_or_else(|| open_progress(&self.path), Ok)?;
+        self.progress.insert(file).write_all_at(&bytes, 0)
     }
 
     /// Makes the folder survive a power cut.
@@ -140,8 +135,8 @@ pub fn is_at(file: &File, path: &Path) -> bool {
     matches!((file.metadata(), path.metadata()), (Ok(open), Ok(named)) if open.ino() == named.ino())
 }
 
-pub fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+fn open_progress(folder: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).create(true).truncate(false).open(folder.join(PROGRESS))
 }
 
 fn numbered(directory: &Path, prefix: &str) -> io::Result<SortedMap<u64, PathBuf>> {

@@ -1,5 +1,5 @@
-//! `ottla produce --spool`: a thread appends the input to a `backlog`, and the main thread sends it to the `destination`.
-//! `folder` and `frame` define the files.
+//! `ottla produce --spool`. One thread reads the input into the `intake`, another moves it to the `backlog` on the disk,
+//! and the main thread sends it to the `destination`. `folder` and `frame` define the files.
 //!
 //! After the start, no failure ends the command, because the program before the pipe would die of SIGPIPE.
 
@@ -7,16 +7,16 @@ mod backlog;
 mod destination;
 mod folder;
 mod frame;
+mod intake;
 mod warning;
 
 use std::{
     cell::Cell,
-    fs::File,
-    io::{self, ErrorKind},
-    mem,
-    os::unix::fs::{FileTypeExt, MetadataExt},
+    io, mem,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     pin::pin,
+    process,
     sync::Arc,
     thread,
     time::{Duration, Instant, UNIX_EPOCH},
@@ -33,17 +33,17 @@ use tokio::{
 use self::{
     backlog::Backlog,
     destination::{Destination, Layout},
-    frame::Line,
+    intake::Intake,
     warning::Warning,
 };
 use super::{
     Flags,
-    input::{self, Next, Splitter},
+    input::{self, Splitter},
     parser::Parser,
 };
 use crate::{
     context::Context,
-    failure::{Failure, Result},
+    failure::{Exit, Failure, Result},
     interrupt::Interrupt,
     table::{Table, row},
     terminal, units,
@@ -54,12 +54,11 @@ const SIZE_DEFAULT: u64 = 1 << 30;
 const END_TIME: Duration = Duration::from_secs(5);
 /// How much longer to wait for a pending batch, which the next start would repeat.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// How long the program before the pipe may log after a signal. systemd waits as long by default.
-const SHUTDOWN_TIME: Duration = Duration::from_secs(90);
+/// How much longer a hanging disk or a blocked output may delay the exit.
+const EXIT_TIME: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Lets lines accumulate between two batches.
 const LINGER: Duration = Duration::from_millis(10);
-const WRITE_BYTES: usize = 64 << 10;
 
 /// Parses `--spool-size`.
 pub fn size(text: &str) -> Result<u64, String> {
@@ -71,7 +70,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
     let standard = Path::new(input::STANDARD);
     let file = input::open(standard).map_err(|error| super::unreadable(standard, error))?;
-    // The pipe bridges stalls of the disk. Linux allows this size to all users by default.
+    // The pipe holds the lines while this process waits for a CPU. Linux allows this size to all users by default.
     #[cfg(target_os = "linux")]
     let _ = rustix::pipe::fcntl_setpipe_size(&file, 1 << 20);
     let interrupt = Interrupt::listen()?;
@@ -82,14 +81,24 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
     terminal::take_over_progress();
 
     let spool = topic_directory(directory, &flags.topic)?;
-    let own = Backlog::create(&spool, flags.spool_size.unwrap_or(SIZE_DEFAULT))
-        .map_err(|error| Failure::usage(format!("cannot use the spool {}: {error}", directory.display())))?;
+    let fixed = Parser::new(flags, None, Vec::new()).fixed;
     let layout = Layout {
-        fixed: Parser::new(flags, None, Vec::new()).fixed,
+        fixed,
         compression: flags.compression.clone(),
         request_bytes_max: super::record_bytes_max(context),
-        seed: seed(&spool),
     };
+    let splitter = Splitter::any_lines(flags.delimiter.as_ref(), flags.exact, layout.line_bytes_max()?);
+    let end_time = if context.has_own_timeout() { context.timeout() } else { END_TIME };
+
+    // The reading starts before the first use of the disk, which may hang.
+    let intake = Arc::new(Intake::default());
+    let (filled, signals) = (intake.clone(), interrupt.clone());
+    spawn("input", move || {
+        filled.fill(file, splitter, &signals);
+        exit_after(end_time + ANSWER_TIME + EXIT_TIME)
+    })?;
+    let own = Backlog::create(&spool, flags.spool_size.unwrap_or(SIZE_DEFAULT))
+        .map_err(|error| Failure::usage(format!("cannot use the spool {}: {error}", directory.display())))?;
     let command = Spooler {
         spool,
         own: Arc::new(own),
@@ -97,22 +106,27 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
         stage: Cell::new(Stage::Reading),
         is_pending: Cell::new(false),
     };
-    let splitter = Splitter::any_lines(flags.delimiter.as_ref(), flags.exact, layout.line_bytes_max());
-    let mut destination = Destination::new(context, layout, &command.own, &command.is_pending)
-        .inspect_err(|_| drop(command.own.close()))?;
+    let mut destination =
+        Destination::new(context, layout, seed(&command.spool), &command.own, &command.is_pending)
+            .inspect_err(|_| drop(command.own.close()))?;
 
-    let (own, arrived, signals) = (command.own.clone(), command.arrived.clone(), interrupt.clone());
+    let (own, arrived) = (command.own.clone(), command.arrived.clone());
     let (report_end, end) = oneshot::channel();
-    thread::Builder::new()
-        .name("input".into())
-        .spawn(move || drop(report_end.send(read(file, splitter, &own, &arrived, &signals))))
-        .map_err(|error| Failure::other(format!("cannot start: {error}")))?;
+    spawn("disk", move || {
+        let outcome = intake.drain(|chunk| {
+            own.append(&chunk.frames, chunk.lines);
+            own.skip(chunk.dropped);
+            arrived.notify_one();
+        });
+        drop(report_end.send(outcome));
+    })?;
     let is_all_sent = tokio::select! {
         biased;
         is_all_sent = command.send(&mut destination) => is_all_sent,
-        () = command.watch(end, &interrupt, context) => false,
+        () = command.watch(end, end_time, &interrupt, context) => false,
     };
     context.check(command.own.close().map_err(|error| Failure::other(command.write_problem(&error))));
+    warning::flush();
 
     let (written, dropped) = (destination.written, destination.refused + command.own.dropped() as usize);
     let left = if is_all_sent { 0 } else { folder::bytes(&command.spool, None) as usize };
@@ -206,7 +220,7 @@ impl Spooler {
     /// Returns false if the backlog is empty.
     async fn send_batch(&self, backlog: &Backlog, destination: &mut Destination<'_>) -> io::Result<bool> {
         let Some(mut batch) = backlog.peek(destination.batch_limit())? else { return Ok(false) };
-        destination.report_dropped(batch.missing, "the spool was full or damaged").await;
+        destination.report_dropped(batch.missing, "the spool was full, slow or damaged").await;
         if !batch.lines.is_empty() {
             destination.send(mem::take(&mut batch.lines)).await;
         }
@@ -215,7 +229,13 @@ impl Spooler {
     }
 
     /// Reports problems until the input ends, and returns when the time for sending is over.
-    async fn watch(&self, end: oneshot::Receiver<Result>, interrupt: &Interrupt, context: &Context) {
+    async fn watch(
+        &self,
+        end: oneshot::Receiver<Result>,
+        end_time: Duration,
+        interrupt: &Interrupt,
+        context: &Context,
+    ) {
         let (mut end, mut warning, mut is_interrupted) = (pin!(end), Warning::default(), false);
         let read = loop {
             let ended = timeout(CHECK_INTERVAL, &mut end).await;
@@ -224,17 +244,17 @@ impl Spooler {
                 warning.print(format_args!("{problem}; lines dropped so far: {}", self.own.dropped()));
             }
             if let Ok(read) = ended {
-                break read.unwrap_or_else(|_| Err(Failure::other("the thread for the input has failed")));
+                break read.unwrap_or_else(|_| Err(Failure::other("the thread for the disk has failed")));
             }
             if interrupt.has_arrived() && !mem::replace(&mut is_interrupted, true) {
-                terminal::note("Waiting for the end of the input. A second signal ends the command at once.");
+                warning::note("Waiting for the end of the input. A second signal ends the command at once.");
             }
             self.own.measure_others();
         };
         context.check(read);
         self.stage.set(Stage::InputEnded);
         self.arrived.notify_one();
-        sleep(if context.has_own_timeout() { context.timeout() } else { END_TIME }).await;
+        sleep(end_time).await;
         self.stage.set(Stage::OutOfTime);
         if self.is_pending.get() {
             sleep(ANSWER_TIME).await;
@@ -246,54 +266,17 @@ impl Spooler {
     }
 }
 
-/// Appends the input to the backlog. It prints nothing, because a full standard error would block it.
-fn read(
-    file: File,
-    mut splitter: Splitter,
-    backlog: &Backlog,
-    arrived: &Notify,
-    interrupt: &Interrupt,
-) -> Result {
-    // Shells and systemd signal both ends of a pipe at once, and the program logs while it shuts down.
-    let is_pipe = file.metadata().is_ok_and(|it| it.file_type().is_fifo() || it.file_type().is_socket());
-    let mut reader = input::reader(file, false);
-    let (mut frames, mut appended, mut number, mut read_at_ms) = (Vec::new(), 0, 0, 0);
-    let (mut interrupted_at, mut outcome) = (None, Ok(()));
-    loop {
-        let next = splitter.next()?;
-        if let Next::Piece(text) = &next {
-            Line { number, read_at_ms, text: text.clone() }.encode(&mut frames);
-            number += 1;
-            if frames.len() < WRITE_BYTES {
-                continue;
-            }
-        }
-        if !frames.is_empty() {
-            backlog.append(&frames, number - mem::replace(&mut appended, number));
-            frames.clear();
-            arrived.notify_one();
-        }
-        match next {
-            Next::Piece(_) => continue,
-            Next::End => return outcome,
-            Next::NeedsInput => {}
-        }
-        if interrupt.has_arrived()
-            && (!is_pipe || interrupted_at.get_or_insert_with(Instant::now).elapsed() > SHUTDOWN_TIME)
-        {
-            outcome = Err(super::sender::interrupted());
-        }
-        if outcome.is_err() {
-            // This keeps an unfinished last line.
-            reader = Box::new(io::empty());
-        }
-        if let Err(error) = splitter.fill(&mut reader)
-            && !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
-        {
-            outcome = Err(super::unreadable(Path::new(input::STANDARD), error));
-        }
-        read_at_ms = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
-    }
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result {
+    let thread = thread::Builder::new().name(name.into()).spawn(work);
+    thread.map(drop).map_err(|error| Failure::other(format!("cannot start: {error}")))
+}
+
+/// Ends the process even if the main thread is blocked.
+fn exit_after(time: Duration) -> ! {
+    thread::sleep(time);
+    warning::note("ottla: the spool's disk or the output hangs; lines that are still in memory are lost");
+    warning::flush();
+    process::exit(Exit::Failed as i32)
 }
 
 /// Each topic has its own directory, so that lines never go to another topic.
