@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use ottla_http::{Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess};
+use ottla_http::{
+    Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess, TokenChecks,
+};
 use ottla_storage::conditions::{Case, Conditions};
 use tokio::time::sleep;
 
@@ -17,6 +19,7 @@ use crate::{
     causes::{HTTP_DEFAULT_PORT_TAKEN, HTTP_NOT_LISTENING},
     config::{Config, http::AUTO},
     listen::{bind_first, dialled},
+    listener_security::requires_certificate_with_sasl,
 };
 
 const BIND_INTERVAL: Duration = Duration::from_secs(3);
@@ -107,15 +110,36 @@ pub(crate) fn start(
     let affordable = (files / 32).max(if files > 16_384 { 1024 } else { 0 });
     let connections_max = affordable.min(config.settings.memory.http_connections).max(8);
     http.files = connections_max * (bound.len() + usize::from(is_late));
-    let mut tokens = Vec::from_iter(listeners.iter().filter_map(|(_, it)| it.security.tokens.clone()));
-    // A listener can have several addresses.
-    tokens.dedup_by(|a, b| Arc::ptr_eq(a, b));
+    let tokens = token_checks(config, listeners, secured)?;
     let config = HttpConfig { access, tokens, bootstrap: bootstrap(config, listeners), tls, connections_max };
     let server = HttpServer::start(bound, config).map_err(Error::System)?;
     if is_late {
         server.listen_later(Box::pin(bind_when_present(main, conditions.clone())));
     }
     Ok((Some(server), http))
+}
+
+/// If a listener requires a certificate with each token, so does HTTP. `https` is the listener whose TLS the HTTP server uses.
+fn token_checks(
+    config: &Config,
+    listeners: &[(SocketAddr, Secured)],
+    https: Option<&Secured>,
+) -> Result<TokenChecks, Error> {
+    let mut checks = TokenChecks::default();
+    for (_, listener) in listeners {
+        let Some(check) = &listener.security.tokens else { continue };
+        // A listener can have several addresses.
+        if checks.https.iter().any(|it| Arc::ptr_eq(it, check)) {
+            continue;
+        }
+        if !requires_certificate_with_sasl(config, listener)? {
+            checks.http.push(check.clone());
+            checks.https.push(check.clone());
+        } else if https.is_some_and(|it| it.security.name == listener.security.name) {
+            checks.https.push(check.clone());
+        }
+    }
+    Ok(checks)
 }
 
 /// Waits for an address that the machine gets after its boot. The broker never waits for a port that was taken at its start,

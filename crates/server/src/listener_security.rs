@@ -96,6 +96,17 @@ pub fn authenticates(Listener { protocol, .. }: &Listener, settings: &BrokerSett
     protocol.sasl || (protocol.tls && settings.client_certificates == "required")
 }
 
+/// Whether a listener with SASL also requires a certificate. Only [its own setting](own_settings) counts.
+pub(crate) fn requires_certificate_with_sasl(
+    config: &Config,
+    listener: &Secured,
+) -> Result<bool, ConfigError> {
+    let name = &listener.security.name;
+    Ok(listener.tls.is_some()
+        && config.own_place(name, CLIENT_AUTH).is_some()
+        && config.settings_of(name)?.client_certificates == "required")
+}
+
 fn secure(
     config: &Config,
     listener: &Listener,

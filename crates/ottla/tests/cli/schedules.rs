@@ -39,6 +39,16 @@ fn a_delay_for_a_topic_without_a_schedule_gets_one_warning() {
 }
 
 #[test]
+fn the_jobs_of_a_protected_topic_are_cancelled_only_by_key() {
+    check(
+        &[],
+        "ottla config set --topic later deletion.protection.enable=true >out; echo a:1 | after 1h; echo b:2 | after 2h
+        ottla queue cancel later --all --yes 2>&1 | grep -o 'is protected'; ottla queue cancel later -k a; values",
+        "is protected\nCancelled 1 job of later.\n2",
+    );
+}
+
+#[test]
 fn jobs_are_cancelled_by_key_or_all_also_after_their_topic_is_deleted() {
     check(
         &[],

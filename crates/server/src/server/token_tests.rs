@@ -8,6 +8,7 @@ use std::{
 };
 
 use ottla_storage::{Clock, SystemClock};
+use ottla_testing_internal::Authority;
 use serde_json::json;
 
 use super::Server;
@@ -26,6 +27,33 @@ fn call(server: &Server, token: &str, request: &str, body: &str) -> String {
     stream.write_all(request.as_bytes()).unwrap();
     stream.read_to_string(&mut response).unwrap();
     response
+}
+
+#[test]
+fn a_token_does_not_replace_the_certificate_that_its_listener_requires() {
+    let (issuer, authority) = (Issuer::new("a"), Authority::new());
+    let token = issuer.token(&json!({"sub": "ann", "iat": 1, "exp": 1e12}));
+    for (setting, expected) in
+        [("listener.name.sasl_ssl.ssl.client.auth", "www-authenticate: Basic"), ("ssl.client.auth", "200 OK")]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str, text: String| {
+            let path = dir.path().join(name);
+            fs::write(&path, text).unwrap();
+            path.display().to_string()
+        };
+        let builder = Server::builder()
+            .data(dir.path().join("data"))
+            .listen("SASL_SSL://127.0.0.1:0")
+            .http("127.0.0.1:0")
+            .set("sasl.enabled.mechanisms", "OAUTHBEARER")
+            .set(ADDRESS, format!("file://{}", file("keys", issuer.document())))
+            .set("ssl.keystore.location", file("broker.pem", authority.sign("broker")))
+            .set("ssl.truststore.location", file("ca.pem", authority.pem()))
+            .set(setting, "required");
+        let response = call(&builder.start_blocking().unwrap(), &token, "GET /api/v1/topics", "");
+        assert!(response.contains(expected), "{setting}: {response}");
+    }
 }
 
 #[test]
@@ -72,6 +100,10 @@ fn http_and_the_registry_accept_the_tokens_of_each_listener() {
             "{response}"
         );
     }
+
+    // The console shows its login page also behind a proxy that adds a token.
+    let response = call(&server, &format!("{guest}\r\nottla-console: 1"), topics.0, "");
+    assert_eq!(&response[9..12], "401", "{response}");
 
     // Only the expiry can end this stream. On a busy machine, it may come before the request.
     let soon = SystemClock::new().wall().0 as f64 / 1000.0 + 0.5;

@@ -102,7 +102,7 @@ pub enum OperatorError {
 impl From<ScheduleError> for OperatorError {
     fn from(error: ScheduleError) -> Self {
         match error {
-            ScheduleError::Invalid(why) => Self::Invalid(why),
+            ScheduleError::Invalid(_) | ScheduleError::Protected(_) => Self::Invalid(error.to_string()),
             ScheduleError::NoSchedule(_) => Self::NotFound(error.to_string()),
             _ => Self::Unavailable(error.to_string()),
         }

@@ -60,6 +60,7 @@ pub use bootstrap::Bootstrap;
 pub use connection::CertificateSource;
 pub use front::{FaultCall, FaultRoutes, Front};
 pub use guard::{Access, RemoteAccess};
+pub use login::TokenChecks;
 #[cfg(feature = "fuzzing")]
 pub use login::fuzzing;
 pub use observed::process::{files_max, open_files};

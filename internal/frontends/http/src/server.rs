@@ -13,7 +13,7 @@ use std::{
 
 use ottla_engine::{Broker, groups::Groups};
 use ottla_lean::task::spawn_local;
-use ottla_network::{ConnectionLimits, Passwords, TokenCheck};
+use ottla_network::{ConnectionLimits, Passwords};
 use ottla_storage::PeerService;
 use tokio::{
     runtime::{Builder, Runtime},
@@ -26,6 +26,7 @@ use crate::{
     bootstrap::Bootstrap,
     connection::{self, Answering, CertificateSource},
     guard::Access,
+    login::TokenChecks,
     observe,
     peer::{Port, Shortage},
     peer_service,
@@ -40,8 +41,7 @@ const THREADS_END_MAX: Duration = Duration::from_secs(1);
 
 pub struct HttpConfig {
     pub access: Access,
-    /// The checks of the Kafka listeners with OAUTHBEARER. The first that accepts a token names its user.
-    pub tokens: Vec<Arc<dyn TokenCheck>>,
+    pub tokens: TokenChecks,
     pub bootstrap: Bootstrap,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,

@@ -1,6 +1,6 @@
 //! Routes a request: the health paths, admission, the files of the console, authentication, and then an endpoint.
 
-use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode, body::Incoming, http::request::Parts};
@@ -8,7 +8,6 @@ use ottla_engine::{
     registry::Call,
     rules::{Operation, ResourceKind},
 };
-use ottla_network::TokenCheck;
 use ottla_storage::Shard;
 use tokio::time::timeout;
 
@@ -21,7 +20,7 @@ use crate::{
     endpoints::{Endpoint, Owner},
     forward,
     guard::{Access, header},
-    login::{self, User},
+    login::{self, TokenChecks, User},
     memory::{UNCOUNTED_BYTES, try_reserve},
     peer::Peer,
     registry,
@@ -45,7 +44,7 @@ const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Answers requests.
 pub(crate) struct Service {
     pub(crate) access: Access,
-    pub(crate) tokens: Vec<Arc<dyn TokenCheck>>,
+    pub(crate) tokens: TokenChecks,
     pub(crate) bootstrap: Bootstrap,
     /// The running broker, or why there is none.
     pub(crate) services: RefCell<Result<Rc<Services>, &'static str>>,
@@ -55,7 +54,9 @@ impl Service {
     pub(crate) async fn answer(&self, request: hyper::Request<Incoming>, peer: &Peer) -> Answer {
         let (head, body) = request.into_parts();
         let failure = if registry::target(&head, peer).is_some() { registry::failure } else { Reply::from };
-        self.route(&head, body, peer).await.or_else(|error| Ok(login::challenge(&head, failure(error))))
+        self.route(&head, body, peer)
+            .await
+            .or_else(|error| Ok(login::challenge(self.tokens.of(peer), &head, failure(error))))
     }
 
     async fn route(&self, head: &Parts, body: Incoming, peer: &Peer) -> Answer {
@@ -105,8 +106,11 @@ impl Service {
                 _ => Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "this path takes POST, DELETE")),
             };
         }
-        let user =
-            if needs_user { Some(login::user(&services, &self.tokens, head, peer).await?) } else { None };
+        let user = if needs_user {
+            Some(login::user(&services, self.tokens.of(peer), head, peer).await?)
+        } else {
+            None
+        };
         peer.is_admitted.set(true);
         let name = user.as_ref().map(|user| user.name.clone());
         let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);

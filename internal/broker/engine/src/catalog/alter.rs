@@ -38,7 +38,7 @@ impl Catalog {
         if validate_only || given == topic.given {
             return Ok(true);
         }
-        if self.is_protected(topic.id) {
+        if self.is_reserved(topic.id) {
             return Err(AlterError::Internal);
         }
         // This comes first, because the storage downloads the records of a topic that is not tiered.

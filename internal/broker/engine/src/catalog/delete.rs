@@ -56,7 +56,7 @@ impl Catalog {
             return Err(DeleteError::SwitchedOff);
         }
         let topics = self.topics();
-        if self.is_protected(id) {
+        if self.is_reserved(id) {
             return Err(DeleteError::Internal);
         }
         let topic = topics.with_id(id).ok_or(DeleteError::Unknown)?;

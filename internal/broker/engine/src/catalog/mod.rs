@@ -90,7 +90,7 @@ impl Catalog {
     }
 
     /// Whether clients must leave this topic as it is.
-    pub(crate) fn is_protected(&self, topic: TopicId) -> bool {
+    pub(crate) fn is_reserved(&self, topic: TopicId) -> bool {
         self.topics().built_in(topic).is_some()
             || self.own_topics.lock().contains(&topic)
             || (self.topics().named(MQTT_STATE_TOPIC).is_some_and(|it| it.id == topic)

@@ -139,7 +139,7 @@ impl Controller {
         if let Ok(topic) = find() {
             let altered = self.alter_topic(name, SettingChanges::All(settings), false).await;
             // A protected topic has the settings already.
-            if !self.catalog.is_protected(topic.id) {
+            if !self.catalog.is_reserved(topic.id) {
                 altered?;
             }
         } else {

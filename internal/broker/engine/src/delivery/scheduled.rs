@@ -24,7 +24,10 @@ use super::{
     scan::{Cursor, Scan},
     unread::Incomplete,
 };
-use crate::route_sources::{detached, is_outgoing, source_name};
+use crate::{
+    DeletionProtected,
+    route_sources::{detached, is_outgoing, source_name},
+};
 
 /// A call searches for this long, and then returns a cursor. It also waits this long for its turn.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -62,6 +65,8 @@ pub enum ScheduleError {
     Busy,
     #[error("records may still be waiting: {why}; try again. Cancelled so far: {cancelled}")]
     Unfinished { why: String, cancelled: u64 },
+    #[error(transparent)]
+    Protected(#[from] DeletionProtected),
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }
@@ -112,7 +117,7 @@ impl Delivery {
         if !(1..=PAGE.1).contains(&limit) {
             return Err(ScheduleError::Invalid(format!("the limit must be from 1 to {}", PAGE.1)));
         }
-        // Another broker may just have set the schedule, or added partitions.
+        // Another broker may just have set the schedule or the protection, or added partitions.
         self.controller.catch_up().await?;
         if after.is_none()
             && self.with_schedule(source).is_none()
@@ -122,6 +127,7 @@ impl Delivery {
         }
         let mut cancelled = 0;
         let copied = if call.cancels && call.all {
+            self.check_deletion_protection(source)?;
             self.skip_unread(source, &mut cancelled).await
         } else if after.is_none() {
             self.await_copies(source, key.as_ref()).await
@@ -144,6 +150,11 @@ impl Delivery {
             (Err(why), _) => Err(ScheduleError::Unfinished { why: why.to_string(), cancelled }),
             (_, Err(why)) => Err(ScheduleError::Unfinished { why: why.to_string(), cancelled }),
         }
+    }
+
+    fn check_deletion_protection(&self, source: &str) -> Result<(), DeletionProtected> {
+        let topics = self.catalog.topics();
+        topics.named(source).map_or(Ok(()), |topic| topics.check_deletion_protection(topic))
     }
 
     async fn routes_from(&self, source: &str) -> Result<Vec<RouteSummary>, StateStoreError> {

@@ -1,11 +1,16 @@
 //! Lists and cancels the waiting records of a topic with a schedule. The engine answers these calls.
 
-use ottla_engine::{delivery::ScheduleCall, operator::OperatorError, rules::ResourceKind};
+use hyper::StatusCode;
+use ottla_engine::{
+    delivery::{ScheduleCall, ScheduleError},
+    operator::OperatorError,
+    rules::ResourceKind,
+};
 use serde::Deserialize;
 
 use super::complete;
 use crate::{
-    reply::{Answer, Reply},
+    reply::{Answer, Error, Reply},
     request::{Request, parse_json},
 };
 
@@ -40,6 +45,8 @@ async fn answer(request: Request, call: ScheduleCall) -> Answer {
     if let Some(change) = call.change() {
         request.audit(change, &call.topic);
     }
-    let answer = request.broker().delivery().answer_schedule_call(&call).await;
-    Ok(Reply::json(&answer.map_err(OperatorError::from)?))
+    match request.broker().delivery().answer_schedule_call(&call).await {
+        Err(ScheduleError::Protected(why)) => Err(Error::new(StatusCode::CONFLICT, why.to_string())),
+        answer => Ok(Reply::json(&answer.map_err(OperatorError::from)?)),
+    }
 }

@@ -42,6 +42,19 @@ const SESSION_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The longest time that a request with a token lasts. A token may name an expiry that no timer can hold.
 const TOKEN_REQUEST_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
+/// The checks of the Kafka listeners with OAUTHBEARER, for each kind of connection. The first that accepts a token names its user.
+#[derive(Default)]
+pub struct TokenChecks {
+    pub http: Vec<Arc<dyn TokenCheck>>,
+    pub https: Vec<Arc<dyn TokenCheck>>,
+}
+
+impl TokenChecks {
+    pub(crate) fn of(&self, peer: &Peer) -> &[Arc<dyn TokenCheck>] {
+        if peer.has_tls.get() { &self.https } else { &self.http }
+    }
+}
+
 /// The authenticated user of a request.
 pub(crate) struct User {
     pub(crate) name: String,
@@ -99,13 +112,19 @@ pub(crate) async fn user(
             });
         }
     }
-    if let Some(token) = bearer_token(head) {
+    if let Some(token) = bearer_token(checks, head) {
         let TokenUser { name, expires_in } = check_token(services, checks, token, peer).await?;
         listed.claim(&name);
         let token_expiry = Some(Instant::now() + expires_in.min(TOKEN_REQUEST_MAX));
         return Ok(User { name, broker, listed, session: None, token_expiry });
     }
-    let or_token = if checks.is_empty() { "" } else { ", or a bearer token" };
+    let or_token = match (checks.is_empty(), bearer_header(head)) {
+        (false, None) => ", or a bearer token",
+        (true, Some(_)) => {
+            ". A token needs a listener with OAUTHBEARER, and any client certificate that this listener requires"
+        }
+        _ => "",
+    };
     let (name, password) = header(&head.headers, "authorization").and_then(parse_basic).ok_or_else(|| {
         refused(&format!("this needs the name and password of a user of the broker{or_token}"))
     })?;
@@ -144,18 +163,21 @@ pub(crate) fn sign_out(services: &Services, head: &Parts, peer: &Peer) -> Answer
 
 /// Makes status 401 ask for a password, or for another token. The console and its downloads get no challenge:
 /// the browser would open its own dialog.
-pub(crate) fn challenge(head: &Parts, refusal: Reply) -> Reply {
-    let is_console = head.headers.contains_key(CONSOLE_HEADER)
-        || head.uri.path() == SESSION_PATH
-        || cookie::tokens(head).next().is_some();
-    if refusal.status != StatusCode::UNAUTHORIZED || is_console {
+pub(crate) fn challenge(checks: &[Arc<dyn TokenCheck>], head: &Parts, refusal: Reply) -> Reply {
+    if refusal.status != StatusCode::UNAUTHORIZED || is_from_console(head) {
         return refusal;
     }
-    let challenge = match bearer_token(head) {
+    let challenge = match bearer_token(checks, head) {
         Some(_) => r#"Bearer realm="Ottla", error="invalid_token""#,
         None => r#"Basic realm="Ottla", charset="UTF-8""#,
     };
     refusal.with_header(WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
+}
+
+fn is_from_console(head: &Parts) -> bool {
+    head.headers.contains_key(CONSOLE_HEADER)
+        || head.uri.path() == SESSION_PATH
+        || cookie::tokens(head).next().is_some()
 }
 
 fn list(broker: &Broker, peer: &Peer) -> Listed {
@@ -191,9 +213,6 @@ async fn check_token(
     token: &str,
     peer: &Peer,
 ) -> Result<TokenUser, Error> {
-    if checks.is_empty() {
-        return Err(refused("this broker takes no tokens, because no listener has OAUTHBEARER"));
-    }
     let check = || checks.iter().find_map(|it| it.check(token));
     if let Some(user) = check() {
         return Ok(user);
@@ -237,7 +256,12 @@ fn credentials<'a>(header: &'a str, scheme: &str) -> Option<&'a str> {
         .map(|(_, rest)| rest.trim())
 }
 
-fn bearer_token(head: &Parts) -> Option<&str> {
+/// The token to check. A proxy may add its own token to each request of the console, and that must not hide the login page.
+fn bearer_token<'a>(checks: &[Arc<dyn TokenCheck>], head: &'a Parts) -> Option<&'a str> {
+    bearer_header(head).filter(|_| !checks.is_empty() && !is_from_console(head))
+}
+
+fn bearer_header(head: &Parts) -> Option<&str> {
     credentials(header(&head.headers, "authorization")?, "bearer")
 }
 
