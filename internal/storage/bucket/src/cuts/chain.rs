@@ -81,6 +81,25 @@ impl Chain {
         self.cuts.last().unwrap_or(&self.base.cut)
     }
 
+    /// Fails if the newest base is lost, and `target` needs it. If it was the first base of its claim, only the cuts after it
+    /// show that loss.
+    pub(crate) fn check_later_claims(&self, bucket: &Bucket, target: Target) -> Result<(), ChainError> {
+        let last = self.last();
+        let mut listing = bucket.list(CUTS, Some(&key(CUTS, last.id.claim, u64::MAX, &[])));
+        let later = listing.find_map(|key| key.map(|key| Cut::parse(&key)).transpose()).transpose()?;
+        let Some(later) = later.filter(|cut| target != Target::At(last.time) && !target.is_before(cut))
+        else {
+            return Ok(());
+        };
+        // A broker may have started since the bases were listed.
+        let newest = newest_first(bucket).next().transpose()?;
+        if newest.is_some_and(|base| base.cut.id.claim >= later.id.claim) {
+            return Ok(());
+        }
+        let missing = CutId { number: later.id.number.saturating_sub(1), ..later.id };
+        Err(ChainError::Gap { missing, last_usable: last.time })
+    }
+
     /// The number of objects that [`read`](Self::read) downloads.
     pub(crate) fn objects(&self) -> u64 {
         self.streams().map(|stream| stream.objects()).fold(0, u64::saturating_add)

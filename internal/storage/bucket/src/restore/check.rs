@@ -18,7 +18,7 @@ use super::{
 use crate::{
     bucket::{Bucket, BucketError},
     claims::check_kind,
-    cuts::{Base, Chain, ChainError, Item, bases, show_time},
+    cuts::{Base, Chain, ChainError, Item, Target, bases, show_time},
 };
 
 /// The result of [`check`].
@@ -43,9 +43,7 @@ pub fn check(
 ) -> Result<Checked, RestoreError> {
     check_kind(bucket)?;
     let (bases, state_file) = (bases(bucket)?, scratch.join(UNFINISHED_STATE));
-    if bases.is_empty() {
-        return Err(ChainError::NoBase.into());
-    }
+    let newest = bases.last().ok_or(ChainError::NoBase)?;
     let (checked, objects, reported) = Default::default();
     let mut check = BucketCheck { bucket, state_file: &state_file, report, checked, objects, reported };
     let step = progress.step("checking the history", bases.len() as u64, Unit::Parts);
@@ -53,6 +51,8 @@ pub fn check(
     let _ = fs::remove_file(&state_file);
     drop(step);
     read?;
+    let end = Chain::of(bucket, newest.clone()).and_then(|it| it.check_later_claims(bucket, Target::Newest));
+    end.or_else(|error| check.judge(newest, error.into()))?;
     check.data(progress)?;
     Ok(check.checked)
 }

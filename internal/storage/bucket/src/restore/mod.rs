@@ -140,6 +140,7 @@ impl<'a> Restore<'a> {
     ) -> Result<(Self, RestoredMoment), RestoreError> {
         check_kind(bucket)?;
         let chain = Chain::find(bucket, options.target)?;
+        chain.check_later_claims(bucket, options.target)?;
         let directory = NewDirectory::lock(&*store.0.disk, dir)?;
         let moment = RestoredMoment::download(store, &directory, bucket, chain, &options.progress)?;
         // This refuses the database of a newer version.

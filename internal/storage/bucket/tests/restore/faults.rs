@@ -6,7 +6,11 @@ use ottla_conformance as conformance;
 use ottla_records::Offset;
 use ottla_simulator::simulate;
 use ottla_storage::{AccessMark, IfMarked, ReadError, ReadRequest, Storage};
-use ottla_storage_bucket::{OpenError, cuts::Target, restore::RestoreError};
+use ottla_storage_bucket::{
+    OpenError,
+    cuts::{ChainError, Target},
+    restore::RestoreError,
+};
 use ottla_storage_local::LocalStorage;
 use ottla_testing_internal::{FailingDisk, Failure};
 
@@ -73,6 +77,33 @@ fn the_error_for_a_damaged_cut_names_a_time_that_works() {
         original.sim.damage(original.sim.keys().iter().rfind(|key| key.starts_with("cuts/")).unwrap());
         let Err(RestoreError::Damaged { earlier, .. }) = original.restore(Target::Newest) else { panic!() };
         assert_eq!(original.restore(Target::At(earlier)).unwrap().values(PLAIN), ["a"]);
+    });
+}
+
+#[test]
+fn the_loss_of_the_first_base_after_a_start_is_reported() {
+    simulate(1, |seed| {
+        let original = machine(seed);
+        let store = original.open();
+        store.create(1);
+        store.append(PLAIN, "a");
+        store.cut();
+        drop(store);
+        pass_seconds(1);
+        let store = original.open();
+        store.append(PLAIN, "b");
+        store.cut();
+        drop(store);
+        let newest_base = original.sim.keys().into_iter().find(|key| key.starts_with("bases/")).unwrap();
+        original.sim.replace_object(&newest_base, None);
+        assert_eq!(problems(&original).len(), 1);
+        assert!(original.other().try_open(Some(Target::Newest)).is_err());
+        let Err(RestoreError::Chain(ChainError::Gap { last_usable, .. })) = original.restore(Target::Newest)
+        else {
+            panic!("the restore must name the gap")
+        };
+        assert_eq!(original.other().take_over(Target::At(last_usable)).values(PLAIN), ["a"]);
+        assert_eq!(problems(&original), [""; 0]);
     });
 }
 
