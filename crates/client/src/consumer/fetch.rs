@@ -266,6 +266,7 @@ impl ConsumerState {
         if !is_meant || partition.phase != Phase::Fetching {
             return;
         }
+        partition.is_unreadable = data.error_code == ErrorCode::KAFKA_STORAGE_ERROR;
         if !data.error_code.is_none() {
             return self.partition_failed(source, key, data.error_code, now);
         }

@@ -154,6 +154,8 @@ pub(super) struct Partition {
     pub(super) not_before: Option<Instant>,
     /// The kind of a persistent error that the caller was told about.
     pub(super) told: Option<ErrorKind>,
+    /// Whether a broker has answered the last fetch with a storage error.
+    pub(super) is_unreadable: bool,
     /// Since when the partition has been missing from the metadata.
     pub(super) unknown_since: Option<Instant>,
     /// When the partition last returned records, as an increasing number.
@@ -188,6 +190,7 @@ impl Partition {
             failures: 0,
             not_before: None,
             told: None,
+            is_unreadable: false,
             unknown_since: None,
             served: 0,
         };

@@ -14,6 +14,7 @@ use std::{
 
 use futures_util::{future::BoxFuture, stream::Stream};
 use ottla_lean::SortedSet;
+use ottla_protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::{
@@ -218,6 +219,16 @@ impl Consumer {
     /// The number of offsets between the position and the end of a partition. `None` while either is unknown.
     pub fn lag(&self, topic: &str, partition: i32) -> Option<i64> {
         Some(self.watermarks(topic, partition)?.high.saturating_sub(self.position(topic, partition)?).max(0))
+    }
+
+    /// The error of a partition that its broker could not read in the last fetch. The consumer keeps trying, so check this
+    /// before you conclude that there are no more records. Paused partitions do not count.
+    pub fn storage_error(&self) -> Option<Error> {
+        let (topic, partition) = self.assignment().into_iter().find(|(topic, partition)| {
+            self.of(topic, *partition, |it| it.is_unreadable && !it.is_paused) == Some(true)
+        })?;
+        let doing = format!("fetching partition {partition} of topic {topic}");
+        Some(Error::refused(ErrorCode::KAFKA_STORAGE_ERROR, &doing, None).about(&topic, Some(partition)))
     }
 
     /// Returns the next record of any partition. Waits until there is one, without a time limit.

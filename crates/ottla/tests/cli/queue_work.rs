@@ -258,6 +258,26 @@ fn an_idle_worker_does_not_wait_for_paused_retries() {
 }
 
 #[test]
+fn unreadable_jobs_do_not_look_like_an_empty_queue() {
+    let broker = TestBroker::in_memory(&[]);
+    let shell = prepare(broker.address(), "-p 1");
+    shell.check("echo a | ottla produce q -q", "");
+    broker.memory_log("q", 0).set_broken(true);
+    shell.check("ottla queue work q -- true 2>log & eventually 'grep \"Still trying: fetching\" log'; kill $!; wait $!", "");
+    for command in [
+        "queue work q --idle 0s -- true",
+        "consume q --share q --idle 0s",
+        "consume q --from beginning --idle 1s",
+    ] {
+        // `--idle` can pass before the broker has answered a fetch.
+        shell.check(
+            &format!("eventually '! ottla {command} 2>log'; grep ^ottla log"),
+            "ottla: fetching [..]KAFKA_STORAGE_ERROR[..]",
+        );
+    }
+}
+
+#[test]
 fn an_accept_that_the_broker_refuses_does_not_count() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let broker = TestBroker::start(&[authorizer, "allow.everyone.if.no.acl.found=true"]);

@@ -198,6 +198,11 @@ impl GroupConsumer {
         self.consumer.lag(topic, partition)
     }
 
+    /// See [`Consumer::storage_error`].
+    pub fn storage_error(&self) -> Option<Error> {
+        self.consumer.storage_error()
+    }
+
     /// Continues a partition at another position. The next commit stores that position, even if it is earlier. Records
     /// that you received before can no longer be acknowledged.
     ///

@@ -97,6 +97,8 @@ pub(super) struct Leader {
     /// The number of responses with a record that the group has had before.
     pub(super) redeliveries: u64,
     pub(super) is_fetching: bool,
+    /// The storage error of a partition in the last answered fetch.
+    pub(super) storage_error: Option<Error>,
     /// Whether the broker has left the cluster.
     pub(super) is_gone: bool,
 }

@@ -181,6 +181,13 @@ impl ShareConsumer {
         self.shared.ledger.lock().rejected
     }
 
+    /// Why a broker could not read a partition in its last fetch, for example because the log is damaged. The consumer keeps
+    /// trying, so check this before you conclude that the queue is empty.
+    pub fn storage_error(&self) -> Option<Error> {
+        let ledger = self.shared.ledger.lock();
+        ledger.leaders.values().filter(|it| !it.partitions.is_empty()).find_map(|it| it.storage_error.clone())
+    }
+
     /// Waits until the brokers have answered all acknowledgements so far, for at most
     /// [`call_timeout`](crate::KafkaBuilder::call_timeout). Returns a result for each partition that had any since the last
     /// commit, sorted by topic and partition. Dropping the future loses nothing.

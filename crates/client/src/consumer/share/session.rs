@@ -215,6 +215,7 @@ impl<'a> Session<'a> {
         let lock = Duration::from_millis(answer.acquisition_lock_timeout_ms.max(0).unsigned_abs().into());
         let (space, expires_at) = (Arc::new(space), Instant::now() + lock);
         let (mut arrived, mut refusals, mut trouble) = (Vec::new(), Vec::new(), None);
+        let mut storage_error = None;
         let partitions = answer.responses.iter().flat_map(|it| &it.partitions);
         let is_redelivery = partitions.flat_map(|it| &it.acquired_records).any(|it| it.delivery_count > 1);
         let redeliveries = self.leader(|leader| {
@@ -230,6 +231,10 @@ impl<'a> Session<'a> {
                     let doing = format!("fetching {key} for group {}", member.coordinator.group());
                     let error = Error::refused(data.error_code, &doing, data.error_message.as_deref());
                     trouble = Some(error.about(&key.topic, Some(key.partition)));
+                    if [ErrorCode::CORRUPT_MESSAGE, ErrorCode::KAFKA_STORAGE_ERROR].contains(&data.error_code)
+                    {
+                        storage_error.clone_from(&trouble);
+                    }
                 } else if let Records::Bytes(batches) = data.records {
                     // A renewal may wait behind a fetch.
                     let (session, renewal) = (session.clone(), lock + config.fetch_max_wait);
@@ -263,6 +268,7 @@ impl<'a> Session<'a> {
         member.shared.change(|ledger| {
             let leader = ledger.leaders.entry(self.broker).or_default();
             (leader.sent, leader.is_fetching) = (Default::default(), false);
+            leader.storage_error = storage_error;
             if !arrived.is_empty() && !ledger.is_closing {
                 ledger.stop_fetching();
                 ledger.arrived.extend(arrived);

@@ -268,6 +268,11 @@ fn is_done(source: &Source, output: &dyn Sink, flags: &Flags) -> bool {
     source.has_ended() || flags.count == Some(output.count())
 }
 
+/// Fails if a broker cannot read the next records, which must not look like their end.
+pub(crate) fn check_storage(error: Option<Error>) -> Result {
+    error.map_or(Ok(()), |error| Err(Failure::other(error).hint("`ottla doctor` looks for the cause.")))
+}
+
 /// Flushes, and waits for an event. Returns `None` if the command should end instead.
 async fn wait(
     source: &mut Source,
@@ -291,6 +296,7 @@ async fn wait(
         let checks = async {
             if is_idle {
                 check().await?;
+                check_storage(source.storage_error())?;
             }
             source.check_other_members().await
         };

@@ -14,7 +14,7 @@ use std::{
 use ottla_client::{Admin, ShareConsumer, admin::ConfigResource, consumer::ShareRecord};
 use tokio::time::{sleep, timeout};
 
-use super::{Flags, Sink, TICK, output::Output};
+use super::{Flags, Sink, TICK, check_storage, output::Output};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -165,7 +165,7 @@ impl Worker<'_> {
                 && (has_fetched || since.elapsed() > context.timeout())
             {
                 return tokio::select! {
-                    checked = check() => checked.map(|()| None),
+                    checked = check() => checked.and_then(|()| check_storage(consumer.storage_error())).map(|()| None),
                     () = interrupt.arrived() => Ok(None),
                 };
             }

@@ -117,6 +117,10 @@ impl Source {
         !either!(&self.reader, assignment()).is_empty()
     }
 
+    pub fn storage_error(&self) -> Option<Error> {
+        either!(&self.reader, storage_error())
+    }
+
     /// Whether a record lies before `--until`. Finishes its partition if no later record does.
     pub fn admit(&mut self, record: &Record) -> Result<bool> {
         if self.unfinished.is_none() {

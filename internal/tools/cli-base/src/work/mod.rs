@@ -29,7 +29,7 @@ use self::{
 };
 use crate::{
     consume::{
-        CHECK_INTERVAL,
+        CHECK_INTERVAL, check_storage,
         share::{FIRST_FETCH, RENEWAL_INTERVAL, check_cluster, check_group},
     },
     context::Context,
@@ -43,7 +43,7 @@ use crate::{
 
 /// `--jobs` limits the memory in use. With the client's default budget, a few large jobs would hold the others back.
 const BUDGET: (&str, &str) = ("buffer.memory", "1073741824");
-/// The least time between two warnings about lost locks. Each renewal of such a lock fails again.
+/// The least time between two warnings about lost locks, or about unreadable jobs. Each renewal or fetch fails again.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 enum Handler<'a> {
@@ -63,6 +63,7 @@ struct Worker<'a> {
     /// When the worker last had a job, or could not get one.
     idle_since: Instant,
     warned_at: Option<Instant>,
+    warned_of_storage_at: Option<Instant>,
     has_noted_backoff: bool,
     /// The accepts and rejects, whether or not the broker has confirmed them.
     settled: usize,
@@ -104,6 +105,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         is_paused: false,
         idle_since: Instant::now(),
         warned_at: None,
+        warned_of_storage_at: None,
         has_noted_backoff: false,
         settled: 0,
         failed: 0,
@@ -224,6 +226,12 @@ impl Worker<'_> {
             self.warned_at = Some(Instant::now());
             terminal::note(&format!("Some jobs may run again: {error}"));
         }
+        if let Some(error) = self.consumer.storage_error()
+            && self.warned_of_storage_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            self.warned_of_storage_at = Some(Instant::now());
+            terminal::note(&format!("Still trying: {error}"));
+        }
         let obstacle = self.handler.obstacle();
         if self.is_paused != obstacle.is_some() {
             (self.is_paused, self.idle_since) = (obstacle.is_some(), Instant::now());
@@ -240,7 +248,7 @@ impl Worker<'_> {
     }
 
     fn end_idle_check(&mut self, has_jobs_in_backoff: Result<bool>) {
-        match has_jobs_in_backoff {
+        match check_storage(self.consumer.storage_error()).and(has_jobs_in_backoff) {
             Ok(true) if mem::replace(&mut self.has_noted_backoff, true) => {}
             Ok(true) => terminal::note("Waiting for the next attempts of failed jobs."),
             Ok(false) => self.stop(),
