@@ -54,6 +54,25 @@ fn lines_arrive_once_and_in_order_after_an_outage_and_a_kill() {
 }
 
 #[test]
+fn a_missing_topic_is_created_and_the_next_start_takes_the_same_partition() {
+    let cluster = Cluster::builder().nodes(1).num_partitions(16).start();
+    let shell = Shell::new(cluster.bootstrap_servers());
+    shell.check(&format!("echo 1 | {PRODUCE}; echo 2 | {PRODUCE}"), "t\t1\t0\t0\nt\t1\t0\t0");
+    shell.check(&format!("{CONSUME} -f '%o %s\\n'"), "0 1\n1 2");
+}
+
+#[test]
+fn lines_wait_for_a_topic_that_may_not_be_created() {
+    let cluster = Cluster::builder().nodes(1).start();
+    let shell = Shell::new(cluster.bootstrap_servers());
+    let child = spawn(&shell, "-X allow.auto.create.topics=false");
+    write(&child, "1\n");
+    shell.check("eventually 'test -s errors'; ottla topic list -o plain", "");
+    cluster.create_topic_with("t", 1, &[]);
+    finish(child, "t\t1\t0\t0");
+}
+
+#[test]
 fn the_topic_says_how_many_lines_were_dropped() {
     let (cluster, shell) = start(1);
     let outage = cluster.on_request(Filter::any(), Action::LoseRequest);

@@ -3,8 +3,9 @@
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use ottla_client::{
-    Admin, ErrorKind,
+    Admin, ErrorKind, Kafka,
     admin::{ConfigResource, TopicDescription},
+    consumer::StartAt,
 };
 use ottla_lean::{LeanSort, boxed};
 
@@ -12,6 +13,22 @@ use crate::failure::{Exit, Failure, Result};
 
 /// A topic's name, and the number of one of its partitions.
 pub type Partition = (Arc<str>, i32);
+
+/// Waits until the topics exist. Brokers create them when a consumer asks, but not for an admin client.
+pub async fn auto_create(kafka: &Kafka, names: &[String]) -> Result {
+    let mut consumer = kafka.consumer().build()?;
+    consumer.assign(names.iter().map(|name| (name.as_str(), 0, StartAt::Latest)));
+    let mut pause = Duration::from_millis(100);
+    while let Ok(topics) = kafka.admin().describe_topics(distinct(names)).await
+        && topics
+            .iter()
+            .any(|(_, it)| it.as_ref().is_err_and(|error| error.kind() == ErrorKind::UnknownTopic))
+    {
+        tokio::time::sleep(pause).await;
+        pause = Duration::from_secs(1).min(pause * 2);
+    }
+    Ok(())
+}
 
 /// Describes topics, each once. Fails if one of them is missing.
 #[boxed(?Send)]

@@ -1,8 +1,6 @@
 //! Finds the partitions to read, and the offsets at which each starts and stops.
 
-use std::time::Duration;
-
-use ottla_client::{Admin, Kafka, consumer::StartAt};
+use ottla_client::{Admin, Kafka};
 use ottla_lean::SortedMap;
 use regex_lite::Regex;
 
@@ -34,7 +32,9 @@ pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<Sor
     };
     if context.property("allow.auto.create.topics") == Some("true") {
         // If the brokers create nothing, the lookup below reports the topic.
-        tokio::time::timeout(context.timeout(), auto_create(kafka, &names)).await.unwrap_or(Ok(()))?;
+        tokio::time::timeout(context.timeout(), lookup::auto_create(kafka, &names))
+            .await
+            .unwrap_or(Ok(()))?;
     }
     let mut partitions = Vec::new();
     for topic in lookup::topics(admin, &names).await? {
@@ -77,14 +77,4 @@ async fn matching(admin: &Admin, pattern: &str) -> Result<Vec<String>> {
         return Err(failure.hint("The whole name must match, as in 'orders.*'."));
     }
     Ok(names)
-}
-
-/// Waits until the topics exist. Brokers create them when a consumer asks, but not for an admin client.
-async fn auto_create(kafka: &Kafka, names: &[String]) -> Result {
-    let mut consumer = kafka.consumer().build()?;
-    consumer.assign(names.iter().map(|name| (name.as_str(), 0, StartAt::Latest)));
-    while lookup::topics(&kafka.admin(), names).await.is_err_and(|failure| failure.exit == Exit::NotFound) {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Ok(())
 }

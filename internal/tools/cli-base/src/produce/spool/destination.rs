@@ -13,7 +13,7 @@ use std::{
 use futures_util::FutureExt;
 use ottla_client::{
     Error, ErrorKind, Kafka, Producer, Record, Written,
-    admin::{ConfigResource, PartitionDescription},
+    admin::{ConfigResource, PartitionDescription, TopicDescription},
 };
 
 use super::{
@@ -239,24 +239,20 @@ impl<'a> Destination<'a> {
     async fn examine(&mut self) -> bool {
         let fixed = &self.layout.fixed;
         let may_choose = fixed.partition.is_none() && fixed.key.is_none();
-        let described = self.client.kafka.admin().describe_topics([&*fixed.topic]).await;
+        let described = self.describe_or_create().await;
         let is_shut_out = described.as_ref().is_err_and(|error| error.kind() == ErrorKind::Auth);
-        let topic = described.and_then(|mut topics| topics.remove(0).1).map_err(|error| {
+        let topic = described.flatten().map_err(|error| {
             if error.kind() != ErrorKind::UnknownTopic {
                 return error.into();
             }
-            let remedy = "use `ottla topic create`, or add -X allow.auto.create.topics=true";
-            Failure::new(Exit::NotFound, format!("there is no topic {}; {remedy}", fixed.topic))
+            Failure::new(
+                Exit::NotFound,
+                format!("there is no topic {}; use `ottla topic create`", fixed.topic),
+            )
         });
         match topic.and_then(|it| lookup::partitions(&it, fixed.partition.as_slice()).map(|_| it)) {
             Ok(topic) if may_choose => self.choose_partition(&topic.partitions),
             Ok(_) => {}
-            Err(failure)
-                if failure.exit == Exit::NotFound
-                    && self.context.property("allow.auto.create.topics") == Some("true") =>
-            {
-                self.partition = self.partition.or(may_choose.then_some(0));
-            }
             Err(failure) => {
                 self.leaderless_since = None;
                 self.warn(&failure.message);
@@ -268,6 +264,20 @@ impl<'a> Destination<'a> {
             }
         }
         true
+    }
+
+    /// The outer error is that of the request, and the inner one that of the topic.
+    async fn describe_or_create(&self) -> Result<Result<TopicDescription, Error>, Error> {
+        let (kafka, names) = (&self.client.kafka, [self.layout.fixed.topic.to_string()]);
+        let describe = async || kafka.admin().describe_topics(&names).await.map(|mut it| it.remove(0).1);
+        match describe().await? {
+            Err(error) if error.kind() == ErrorKind::UnknownTopic => {
+                // The settings of the client or of the brokers may forbid the creation.
+                let _ = tokio::time::timeout(RETRY_PAUSE, lookup::auto_create(kafka, &names)).await;
+                describe().await
+            }
+            topic => Ok(topic),
+        }
     }
 
     /// Keeps all lines in one partition, because Kafka has no order across partitions.
@@ -312,7 +322,8 @@ impl Client {
         // With a spool, `--timeout` limits only the end of the command.
         let mut chosen = vec![("default.api.timeout.ms", "4000"), ("acks", "all")];
         chosen.extend(layout.compression.as_deref().map(|it| ("compression.type", it)));
-        let kafka = context.client(&[("fetch.max.bytes", "1"), ("batch.size", "0")], &chosen)?;
+        let defaults = [("fetch.max.bytes", "1"), ("batch.size", "0"), ("allow.auto.create.topics", "true")];
+        let kafka = context.client(&defaults, &chosen)?;
         let builder = kafka.producer().batch_size(layout.request_bytes_max);
         // Only `flush` sends a batch.
         let builder = builder.linger(LONGEST / 2).delivery_timeout(LONGEST);
