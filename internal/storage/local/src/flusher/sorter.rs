@@ -44,6 +44,8 @@ pub(crate) struct Sorter {
     random: Arc<dyn Random>,
     pub(super) policy: Policy,
     load: Load,
+    /// Whether the last attempt to measure the load failed.
+    is_stale: bool,
     pub(super) decision: Decision,
     /// How many bytes it must read or write before the flusher may go on.
     debt: i64,
@@ -51,6 +53,8 @@ pub(crate) struct Sorter {
     lag: u64,
     /// The oldest needed file, and the number of logs with unsorted records. Files may become free when these change.
     needed: (u64, usize),
+    /// The newest sealed file, if no log needed any at the last measurement.
+    unneeded: Option<u64>,
     window: Window,
 }
 
@@ -97,13 +101,15 @@ impl Sorter {
         random: Arc<dyn Random>,
         policy: Policy,
     ) -> Self {
-        let (load, decision, debt, lag, needed, window) = Default::default();
-        Self { files, ring, random, policy, load, decision, debt, lag, needed, window }
+        let (load, is_stale, decision, debt, lag, needed, unneeded, window) = Default::default();
+        Self { files, ring, random, policy, load, is_stale, decision, debt, lag, needed, unneeded, window }
     }
 
     /// Renews the decision after producers have written `new_bytes`.
     pub(super) fn decide(&mut self, logs: &Unflushed, new_bytes: usize) {
-        if let Some(load) = self.measure(logs) {
+        let load = self.measure(logs);
+        self.is_stale = load.is_none();
+        if let Some(load) = load {
             self.decision = self.policy.decide(&load, self.random.as_ref());
             self.ring.set_single_use(self.decision.postpones || load.files > 0);
             self.load = load;
@@ -115,7 +121,7 @@ impl Sorter {
         };
     }
 
-    /// `None` while the keeper seals files, because their records would count as dead.
+    /// `None` while another thread holds `sealing`. The records of new files would count as dead.
     fn measure(&mut self, logs: &Unflushed) -> Option<Load> {
         let sealed = &self.files.sealed;
         let (_sealing, list) = (sealed.sealing.try_lock()?, sealed.list());
@@ -129,10 +135,12 @@ impl Sorter {
                 load.aborted += aborted as u64;
             }
         }
-        if needed != self.needed && !list.is_empty() {
+        // Files can be sealed and sorted between two measurements, so that both find no unsorted log.
+        let unneeded = list.last().filter(|_| needed.1 == 0).map(|file| file.sequence);
+        if (needed, unneeded) != (self.needed, self.unneeded) && !list.is_empty() {
             sealed.is_release_due.store(true, Ordering::Release);
         }
-        self.needed = needed;
+        (self.needed, self.unneeded) = (needed, unneeded);
         load.files = files_from(&list, needed.0)
             .iter()
             .map(|file| file.len)
@@ -212,10 +220,12 @@ impl Sorter {
         Ok(has_time)
     }
 
-    /// Whether further copies could fill the disk before the keeper has released the files of the earlier ones.
+    /// Whether further copies could fill the disk before the keeper has released the files of the earlier ones. Only a
+    /// measurement finds those files.
     fn awaits_release(&self) -> bool {
         let sealed = &self.files.sealed;
-        sealed.space.is_urgent() && sealed.is_release_due.load(Ordering::Acquire) && !sealed.list().is_empty()
+        let may_be_due = self.is_stale || sealed.is_release_due.load(Ordering::Acquire);
+        sealed.space.is_urgent() && may_be_due && !sealed.list().is_empty()
     }
 
     fn next_window(&self, logs: &Unflushed, writer: &RunWriter) -> Window {
@@ -291,5 +301,52 @@ impl Sorter {
             }
         }
         Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{num::NonZeroUsize, path::Path};
+
+    use ottla_storage::SeededRandom;
+    use ottla_testing_internal::SimDisk;
+
+    use super::*;
+    use crate::wal_files::ring::{FILE_LEN, RingLengths};
+
+    fn sorter() -> Sorter {
+        let root = Path::new("/data");
+        let (disk, random) = (Arc::new(SimDisk::recording(root)), Arc::new(SeededRandom::new(1)));
+        let files = SegmentFiles::new(disk.clone(), root.join("logs"), NonZeroUsize::MIN);
+        let lengths = RingLengths { file_len: FILE_LEN, max_bytes: 0 };
+        let ring =
+            Ring::new(disk, root.join("wal"), random.clone(), lengths, Arc::default(), Default::default());
+        Sorter::new(Arc::new(files), Arc::new(ring), random, Policy::default())
+    }
+
+    /// Measures with these sealed files, which no log needs.
+    fn requests_release(sorter: &mut Sorter, sequences: &[u64]) -> bool {
+        let file = |&sequence| SealedFile { sequence, number: sequence, len: FILE_LEN, directory: sequence };
+        sorter.files.sealed.set_list(&Vec::from_iter(sequences.iter().map(file)));
+        sorter.decide(&Unflushed::new(), 0);
+        sorter.files.sealed.is_release_due.swap(false, Ordering::AcqRel)
+    }
+
+    #[test]
+    fn files_that_are_sealed_and_sorted_between_two_measurements_are_released() {
+        let (mut sorter, lists) = (sorter(), [&[][..], &[1], &[1], &[2], &[]]);
+        assert_eq!(lists.map(|list| requests_release(&mut sorter, list)), [false, true, false, true, false]);
+    }
+
+    #[test]
+    fn near_the_disk_limit_each_window_needs_a_measurement() {
+        let mut sorter = sorter();
+        let files = sorter.files.clone();
+        for (copy_bytes_max, is_locked, waits) in [(0, true, false), (1, true, true), (1, false, false)] {
+            files.sealed.space.copy_bytes_max.store(copy_bytes_max, Ordering::Release);
+            let _sealing = is_locked.then(|| files.sealed.sealing.lock());
+            requests_release(&mut sorter, &[1]);
+            assert_eq!(sorter.awaits_release(), waits);
+        }
     }
 }
