@@ -10,45 +10,62 @@ use parking_lot::Mutex;
 
 use crate::causes::DISK_HANGS;
 
+/// Producers usually time out after 30 s, and the condition must show before that.
+const WRITE_HANGS_AFTER: Duration = Duration::from_secs(10);
 /// A slow disk can need many seconds for the sync of a checkpoint.
-const HANGS_AFTER: Duration = Duration::from_secs(60);
+const SYNC_HANGS_AFTER: Duration = Duration::from_secs(60);
 
 /// The writes and syncs that have not returned. Each thread has at most one.
 pub(crate) struct PendingWrites {
     clock: Arc<dyn Clock>,
-    began: Mutex<Vec<Duration>>,
+    calls: Mutex<Vec<Call>>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Call {
+    began: Duration,
+    hangs_after: Duration,
 }
 
 /// Counts as pending until it is dropped.
 pub(crate) struct PendingWrite<'a> {
     all: &'a PendingWrites,
-    began: Duration,
+    call: Call,
 }
 
 impl PendingWrites {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, began: Mutex::default() }
+        Self { clock, calls: Mutex::default() }
     }
 
-    pub(crate) fn begin(&self) -> PendingWrite<'_> {
-        let began = self.clock.monotonic();
-        self.began.lock().push(began);
-        PendingWrite { all: self, began }
+    pub(crate) fn begin_write(&self) -> PendingWrite<'_> {
+        self.begin(WRITE_HANGS_AFTER)
+    }
+
+    pub(crate) fn begin_sync(&self) -> PendingWrite<'_> {
+        self.begin(SYNC_HANGS_AFTER)
+    }
+
+    fn begin(&self, hangs_after: Duration) -> PendingWrite<'_> {
+        let call = Call { began: self.clock.monotonic(), hangs_after };
+        self.calls.lock().push(call);
+        PendingWrite { all: self, call }
     }
 
     pub(crate) fn measure(&self, conditions: &Conditions) {
         let now = self.clock.monotonic();
-        let longest = self.began.lock().iter().map(|began| now.saturating_sub(*began)).max();
+        let hanging = |call: &Call| now.checked_sub(call.began).filter(|time| *time >= call.hangs_after);
+        let longest = self.calls.lock().iter().filter_map(hanging).max();
         let case =
             |time: Duration| Case::of_broker(&format_args!("a write has waited for {} s", time.as_secs()));
-        conditions.set(&DISK_HANGS, Vec::from_iter(longest.filter(|time| *time >= HANGS_AFTER).map(case)));
+        conditions.set(&DISK_HANGS, Vec::from_iter(longest.map(case)));
     }
 }
 
 impl Drop for PendingWrite<'_> {
     fn drop(&mut self) {
-        let mut all = self.all.began.lock();
-        if let Some(at) = all.iter().position(|began| *began == self.began) {
+        let mut all = self.all.calls.lock();
+        if let Some(at) = all.iter().position(|call| *call == self.call) {
             all.swap_remove(at);
         }
     }

@@ -242,12 +242,12 @@ impl Disk for WatchedDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin();
+        let _pending = self.watch.pending.begin_sync();
         self.inner.sync_dir(path)
     }
 
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {
-        let _pending = self.watch.pending.begin();
+        let _pending = self.watch.pending.begin_sync();
         self.inner.sync_fs(path)
     }
 
@@ -281,7 +281,7 @@ impl DiskFile for WatchedFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
-        let _pending = self.watch.pending.begin();
+        let _pending = self.watch.pending.begin_write();
         match self.role {
             Role::Segment => self.watch.check_growth(self.role)?,
             Role::Wal => self.watch.check_place_if_due()?,
@@ -298,17 +298,17 @@ impl DiskFile for WatchedFile {
     }
 
     fn sync(&self) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin();
+        let _pending = self.watch.pending.begin_sync();
         self.inner.sync()
     }
 
     fn start_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin();
+        let _pending = self.watch.pending.begin_sync();
         self.inner.start_writeback(at, len)
     }
 
     fn wait_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin();
+        let _pending = self.watch.pending.begin_sync();
         self.inner.wait_writeback(at, len)
     }
 

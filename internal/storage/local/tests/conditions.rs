@@ -60,7 +60,7 @@ async fn a_write_that_hangs_shows_until_it_returns() {
         Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None };
     let _ticket = appender.append(storage.open_log(FIRST, settings()), batch);
     assert!(eventually(|| disk.holds_a_write()));
-    let seen = [59, 1].map(|seconds| {
+    let seen = [9, 1].map(|seconds| {
         clock.advance(Duration::from_secs(seconds));
         measured()
     });
