@@ -29,11 +29,9 @@ use crate::{
     declared_topics,
     http::{self, Http},
     renewal, secured_data,
-    storage::{Opened, Wanted},
+    storage::{OTHER_FILES, Opened, Wanted},
 };
 
-/// File descriptors for the write-ahead log, checkpoints, compaction, the database and listeners.
-const OTHER_FILES: usize = 64;
 /// File descriptors of each network thread.
 const THREAD_FILES: usize = 4;
 

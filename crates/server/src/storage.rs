@@ -13,6 +13,9 @@ use crate::{Error, Secured, bucket, cluster, config::Config};
 
 /// The maximum number of segment files to keep open, even if the system allows more.
 const OPEN_FILES_MAX: usize = 16_384;
+const OPEN_FILES_MIN: usize = 4;
+/// File descriptors for the write-ahead log, checkpoints, compaction, the database and listeners.
+pub(crate) const OTHER_FILES: usize = 64;
 /// File descriptors for the connections to the bucket and the database.
 const CLUSTER_FILES: usize = 256;
 /// File descriptors for the connections to a single broker's bucket.
@@ -134,12 +137,27 @@ fn options(config: &Config, files: usize) -> Options {
         retention_disk_percent: settings.retention_disk_percent,
         scrub_interval: settings.scrub_interval,
         producer_expiration: settings.producer_id_expiration,
-        max_open_files: NonZeroUsize::new(OPEN_FILES_MAX.min(files / 2)).unwrap_or(NonZeroUsize::MIN),
+        max_open_files: NonZeroUsize::new(segment_files(files)).unwrap_or(NonZeroUsize::MIN),
         readers: settings.disk_threads.readers,
         writers: settings.disk_threads.writers,
         cleaners: settings.disk_threads.cleaners,
         max_batch: plan.large_frames,
         workers: settings.memory.workers,
         ..Options::default()
+    }
+}
+
+/// How many segment files stay open under this limit. They never close for another file, so they must leave enough.
+fn segment_files(files: usize) -> usize {
+    (files / 2).min(files.saturating_sub(OTHER_FILES)).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segments_leave_descriptors_for_the_other_files() {
+        assert_eq!([64, 80, 128, 1024, usize::MAX].map(segment_files), [4, 16, 64, 512, 16_384]);
     }
 }
