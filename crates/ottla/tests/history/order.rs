@@ -1,5 +1,7 @@
 //! The rules for the ordered topic and its view. Like the others, they are a pure function of a history.
 
+use std::ops::Range;
+
 use ottla_lean::SortedMap;
 
 use super::{
@@ -61,13 +63,20 @@ impl Facts {
     fn of(events: &[Event]) -> Self {
         let mut facts = Self::default();
         let final_read = events.iter().rposition(|event| matches!(event, Event::FinalRead)).unwrap();
+        // A restore or a crash may have undone the writes that the events in `undone` acknowledge.
+        let (mut backup_at, mut undone) = (0, Vec::<Range<usize>>::new());
         for (at, event) in events.iter().enumerate() {
             match event {
                 Event::Sending(batch) if batch.partition.0 == ORDERED => {
-                    batch
-                        .records
-                        .iter()
-                        .for_each(|record| _ = facts.sent.entry(*record).or_insert((batch.partition, at)));
+                    for record in &batch.records {
+                        facts.sent.entry(*record).or_insert((batch.partition, at));
+                        // A producer that repeats such a write can get a new place for it.
+                        if let Some((written_at, _)) = facts.written.get(record)
+                            && undone.iter().any(|range| range.contains(written_at))
+                        {
+                            facts.written.remove(record);
+                        }
+                    }
                 }
                 Event::Written { batch, offset } => {
                     for (record, offset) in batch.records.iter().zip(*offset..) {
@@ -79,7 +88,11 @@ impl Facts {
                     *deleted = (*deleted).max(*before);
                 }
                 Event::ViewEnds { at, asked_at } => facts.ends.push((*asked_at, *at)),
-                Event::Crashed { may_lose: true } | Event::Restored => facts.ends.clear(),
+                Event::BackingUp => backup_at = at,
+                Event::Crashed { may_lose: true } | Event::Restored => {
+                    undone.push(if matches!(event, Event::Restored) { backup_at..at } else { 0..at });
+                    facts.ends.clear();
+                }
                 Event::Polled(poll) if at > final_read && [VIEW.0, ORDERED].contains(&poll.partition.0) => {
                     let read =
                         if poll.partition == VIEW { &mut facts.in_view } else { &mut facts.in_partitions };
