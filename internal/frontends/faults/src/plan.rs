@@ -1,4 +1,4 @@
-//! What happens to one request, and to its answer. All frames here have their length fields.
+//! A plan tells the relay how to handle one request and its answer. All frames here include their length fields.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Delay {
     }
 }
 
-/// What the client gets for a request.
+/// The answer that the relay sends to the client.
 pub(crate) enum Answer {
     /// Nothing, because it expects nothing.
     Nothing,
@@ -88,7 +88,7 @@ impl Plan {
         Ok(Self::pass(joined(out), Answer::Edited(Box::new(edit))))
     }
 
-    /// Changes the broker's answer, if `cause` finds a cause for that when the answer arrives.
+    /// Calls `cause` when the broker's answer arrives, and edits the answer if that returns a value.
     pub(crate) fn edit_answer_if<R: Response, C>(
         self,
         header: &RequestHeader,

@@ -162,7 +162,7 @@ impl KafkaBroker {
             ApiKey::DESCRIBE_TOPIC_PARTITIONS => {
                 plan.edit_answer_if(header, offline, |it, answer| it.edit_description(answer))
             }
-            // It must not carry records past a new rule. The client asks for them again.
+            // A fetch that began before a new rule must not return records. The client asks for them again.
             ApiKey::FETCH => plan.edit_answer_if(header, new_rule, |(), answer: &mut FetchResponse| {
                 for partition in answer.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
                     partition.records = Bytes::new().into();

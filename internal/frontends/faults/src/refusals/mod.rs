@@ -41,7 +41,7 @@ pub(crate) enum Selection {
 }
 
 impl Selection {
-    /// Whether it has a partition of a request, or without an index, a whole topic.
+    /// Whether the selection includes this partition. Without an index, it must include the whole topic.
     /// The version of the request decides whether the topic's name or its id is empty.
     fn has(&self, topic: (&str, Uuid), index: Option<i32>) -> bool {
         match self {

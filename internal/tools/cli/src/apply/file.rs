@@ -340,7 +340,7 @@ fn setting(key: &str, field: &Field) -> Result<String> {
 }
 
 fn password_in_variable(name: &str) -> Result<String> {
-    // Another text may be the password itself.
+    // A name of another form may be the password itself, so errors omit it.
     let is_usual = name.chars().all(|it| matches!(it, 'A'..='Z' | '0'..='9' | '_')) && name.contains('_');
     let shown = if is_usual { name } else { "of password.env" };
     let value =

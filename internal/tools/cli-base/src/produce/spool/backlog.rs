@@ -312,7 +312,7 @@ impl Part {
     }
 }
 
-/// Missing bytes become zeros, which count as damage. Other errors may pass, so they must not give up lines.
+/// Missing bytes become zeros, which count as damage. Other errors may be temporary, so they must not drop lines.
 fn read_window(path: &Path, offset: u64, length: u64) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity(length as usize);
     let read = File::open(path).and_then(|mut file| {

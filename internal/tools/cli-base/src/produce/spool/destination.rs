@@ -37,7 +37,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long lines wait for a partition without a leader. Leaving it can repeat a batch.
 const LEADERLESS_MAX: Duration = Duration::from_secs(120);
 
-/// What the flags say about all records.
+/// The options that apply to all records.
 pub struct Layout {
     /// A record without a value.
     pub fixed: Record,

@@ -8,7 +8,7 @@ pub const LINE_BYTES_MAX: usize = 1_000_000;
 pub const HEADER_BYTES: usize = 28;
 /// Larger numbers count as damage, so that sums cannot overflow.
 pub const NUMBER_MAX: u64 = 1 << 62;
-/// UTF-8 never contains these bytes.
+/// UTF-8 text never contains this mark, because it begins with 0xFF.
 const MARK: &[u8] = b"\xffOSP";
 
 /// A line of the input, without its end.
