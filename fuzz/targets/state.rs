@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use ottla_engine::share_rows;
+use ottla_engine::{share_rows, workers::Receipt};
 use ottla_fuzz_checks::{
     allocations,
     parsers::{self, Parser, keeps_bytes, keeps_own_bytes, parts, texts},
@@ -45,6 +45,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("mirror-commit", |it| keeps_own_bytes(mirror_commit, it)),
     Parser::new("bucket-mark", |it| keeps_own_bytes(cluster::bucket_mark, it)),
     Parser::new("notice", |it| cluster::Notice::parse(1, &String::from_utf8_lossy(it)).is_some()),
+    Parser::new("receipt", |it| Receipt::parse("group", &String::from_utf8_lossy(it)).is_ok()),
 ];
 
 #[global_allocator]

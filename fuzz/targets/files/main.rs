@@ -1,4 +1,4 @@
-//! The files of a data directory, its copy in a bucket, and the files of Apache Kafka.
+//! The files of a data directory, its copy in a bucket, a spool, and the files of Apache Kafka.
 
 #![no_main]
 
@@ -36,6 +36,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("sealed-directory", data_directory::sealed_directory).with_mib(1),
     Parser::new("bucket-cut", ottla_storage_bucket::cuts::fuzz),
     Parser::new("bucket-batches", bucket::restored_batches).with_mib(4),
+    Parser::new("spool", spool),
 ];
 
 #[global_allocator]
@@ -44,6 +45,11 @@ static ALLOCATOR: allocations::Counting = allocations::Counting;
 libfuzzer_sys::fuzz_target!(init: parsers::check_seeds("files", PARSERS), |data: &[u8]| {
     parsers::check(PARSERS, data);
 });
+
+fn spool(input: &[u8]) -> bool {
+    let folder = tempfile::tempdir().unwrap();
+    ottla_cli_base::produce::fuzzing::has_spooled_lines(folder.path(), parsers::parts(input))
+}
 
 /// Corrects the checksum of each batch. A checksum that begins with a zero byte stays, so that damage occurs too.
 fn with_batch_crcs(input: &[u8]) -> Vec<u8> {

@@ -43,6 +43,13 @@ pub fn profiles(input: &[u8]) -> bool {
     false
 }
 
+pub fn apply(input: &[u8]) -> bool {
+    // `password.file` could name any file of this machine. UTF-16 or an escape could hide that key.
+    let text = String::from_utf8_lossy(input).replace('\0', "");
+    !["file", r"\u", r"\U", r"\x"].iter().any(|it| text.contains(it))
+        && ottla_cli::fuzzing::is_setup(file_with(input).path())
+}
+
 fn file_with(content: &[u8]) -> NamedTempFile {
     let mut file = NamedTempFile::new().unwrap();
     file.write_all(content).unwrap();

@@ -45,6 +45,8 @@ const PARSERS: &[Parser] = &[
     // The library compiles the value of each field to an automaton.
     Parser::new("log-levels", |it| log_variable::parse(&String::from_utf8_lossy(it)).faults.is_empty())
         .with_mib(256),
+    // A section has an ACL for each combination of its users, resources and operations.
+    Parser::new("apply", commands::apply).with_mib(256),
 ];
 
 #[global_allocator]

@@ -48,7 +48,7 @@ fn check_forms(schema: &Definition, imports: &[Import]) {
 }
 
 fn check_payload(schema: &Definition, payload: &[u8]) {
-    let _any_verdict = schema.validate(payload);
+    let _any_verdicts = (schema.validate(payload), schema.validate_with_formats(payload));
     let decoded = schema.decode(payload, 1 << 16).unwrap_or_default();
     assert!(decoded.len() <= 1 << 16 && !decoded.contains(char::is_control));
     for json in [&*decoded, &String::from_utf8_lossy(payload)] {

@@ -34,6 +34,8 @@ use ottla_cli_base::{consume, context, failure, interrupt, lookup, operator, pro
 pub use ottla_cli_base::{home, position, profile_file, properties, properties_file, terminal, text};
 use ottla_lean::task::spawn_on;
 
+#[cfg(feature = "fuzzing")]
+pub use apply::fuzzing;
 pub use context::Context;
 use context::Options;
 use failure::Result;

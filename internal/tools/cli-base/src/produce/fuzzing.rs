@@ -1,9 +1,10 @@
-//! The input of `produce`, for the fuzz target `texts`.
+//! The input and the spool of `produce`, for the fuzz targets.
 
 use std::io::Read;
 
 use bytes::Bytes;
 
+pub use super::spool::fuzzing::has_spooled_lines;
 use super::{
     Flags,
     input::{Next, Splitter},

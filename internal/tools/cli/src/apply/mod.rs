@@ -6,6 +6,8 @@
 mod document;
 mod export;
 mod file;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod plan;
 mod settings;
 mod step;

@@ -7,6 +7,8 @@ mod backlog;
 mod destination;
 mod folder;
 mod frame;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod intake;
 mod warning;
 
