@@ -2,7 +2,9 @@
 # Programs on the host connect to localhost:9092 to 9094, and other services to ottla-1:19092 to ottla-3:19092.
 # Postgres and the S3 server exist once here, and the passwords are public. Do not keep real data in it.
 x-broker: &broker
+  # Ottla owns no name in any registry, so a pull could fetch a stranger's image.
   image: ottla
+  pull_policy: never
   restart: on-failure
   environment:
     # The image's health check finds the listeners in these variables. It cannot see the flags of the command.

@@ -2,7 +2,9 @@
 # docs/start/containers.md says how to build the image. `content` needs Docker Compose 2.23.1 or later.
 services:
   ottla:
+    # Ottla owns no name in any registry, so a pull could fetch a stranger's image.
     image: ottla
+    pull_policy: never
     ports:
       # The broker asks for no password, so only this machine may reach it.
       - "127.0.0.1:9092:9092"

@@ -51,9 +51,10 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: ottla
-          # No image is published yet. Load yours into the cluster, or give its name in your registry.
+          # Ottla owns no name in any registry, so a pull could fetch a stranger's image.
+          # Load yours into the cluster. Or give its name in your registry, and change the policy to IfNotPresent.
           image: ottla
-          imagePullPolicy: IfNotPresent
+          imagePullPolicy: Never
           env:
             - name: NAMESPACE
               valueFrom:

@@ -69,7 +69,7 @@ jobs:
         run: |
           for target in ottla kafka; do
             docker build -f packaging/image/Dockerfile --target "$target" -t "$target" .
-            docker run --detach --add-host broker:127.0.0.1 --name "$target" "$target"
+            docker run --pull never --detach --add-host broker:127.0.0.1 --name "$target" "$target"
             timeout 60 sh -c "until docker exec $target /usr/bin/ottla health; do sleep 1; done"
             docker exec "$target" /usr/bin/ottla topic list --bootstrap broker:9092
             docker stop "$target"

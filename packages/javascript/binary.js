@@ -1,4 +1,4 @@
-// Finds the `ottla` command. Each platform has a package of its own with the binary, and npm installs only the one that fits.
+// Finds the `ottla` command. Each platform has a package of its own with the binary.
 
 /** @returns {string} */
 function findBinary() {
@@ -9,7 +9,7 @@ function findBinary() {
   } catch {
     throw new Error(
       /^(linux|darwin)-(x64|arm64)$/.test(platform)
-        ? `the package ottla-${platform} is missing: install it too, without --omit=optional, or set OTTLA_BINARY to the path of ottla`
+        ? `the package ottla-${platform} is missing: install its .tgz file from the same build as this package, or set OTTLA_BINARY to the path of ottla`
         : `Ottla has no binary for ${platform}: on Windows, use WSL; elsewhere, build it with Cargo, and set OTTLA_BINARY to its path`,
     );
   }

@@ -1,6 +1,6 @@
 # Run packaging/build first. Then, in the repository's root:
 #   docker build -f packaging/image/Dockerfile --target ottla -t ottla .
-#   docker build -f packaging/image/Dockerfile --target kafka -t ottla-kafka .
+#   docker build -f packaging/image/Dockerfile --target kafka -t localhost/ottla-kafka .
 # packaging/image/check reads the two final stages, so keep each of their instructions on one line.
 
 # This stage copies Debian's programs. For another architecture, it needs emulation.

@@ -55,7 +55,13 @@ test("errors say what to do", async () => {
   const on = (platform) =>
     node(`Object.defineProperty(process, "platform", { value: "${platform}" }); ${starting}`).stderr;
   assert.match(on("win32"), /no binary for win32.*WSL/);
-  assert.match(on(process.platform === "linux" ? "darwin" : "linux"), /is missing: install it too/);
+  assert.match(on(process.platform === "linux" ? "darwin" : "linux"), /is missing: install its .tgz file/);
+});
+
+test("the package fetches nothing from a registry", () => {
+  const manifest = JSON.parse(node('console.log(JSON.stringify(require("ottla/package.json")))').stdout);
+  assert.deepEqual({ ...manifest.dependencies, ...manifest.optionalDependencies }, {});
+  for (const name in manifest.peerDependencies) assert.ok(manifest.peerDependenciesMeta[name].optional);
 });
 
 test("a forgotten broker neither holds up its test nor outlives it", () => {

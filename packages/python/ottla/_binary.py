@@ -21,4 +21,4 @@ def find_binary() -> str:
     for path in [Path(__file__).parent.parent / "bin" / "ottla", *recorded]:
         if path.is_file():
             return str(path.resolve())
-    raise OttlaError("the command ottla is missing: install the wheel again, or set OTTLA_BINARY to its path")
+    raise OttlaError("the command ottla is missing: install the .whl file again, or set OTTLA_BINARY to its path")

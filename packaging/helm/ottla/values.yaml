@@ -5,7 +5,8 @@ image:
   repository: ottla
   # The default is the chart's appVersion. `TAG@sha256:…` pins a digest.
   tag: ""
-  pullPolicy: IfNotPresent
+  # The default is IfNotPresent, but Never for the repository `ottla`, because Ottla owns that name in no registry.
+  pullPolicy: ""
   # The names of Secrets.
   pullSecrets: []
 

@@ -35,7 +35,7 @@ spec:
       containers:
         - name: ottla
           image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          imagePullPolicy: {{ .Values.image.pullPolicy | default (eq .Values.image.repository "ottla" | ternary "Never" "IfNotPresent") }}
           args: [serve, --config, /etc/ottla/ottla.toml]
           terminationMessagePolicy: FallbackToLogsOnError
           env: {{- include "ottla.variables" . | nindent 12 }}
