@@ -13,104 +13,115 @@ const HEAD: &str = "\
 
 <!-- Generated from internal/broker/settings/src/table/ by `UPDATE_DOCS=1 cargo test -p ottla-settings page`. -->
 
-`ottla serve` reads its settings from a file (`--config ottla.toml`), from variables of the environment and from flags.
-Flags override variables, and variables override the file. Settings that Kafka also has use Kafka's names. [Operating a
-broker](../run/operating.md#configuration) has examples.
+[Operating a broker](../run/operating.md#configuration) shows how to give a setting in a file, a variable or a flag.
 
-| in the file | in the environment | as a flag | meaning |
-|---|---|---|---|
-| `data` | `OTTLA_SET_DATA` | `--data DIR` | The data directory. The default is `ottla-data` in the working directory. |
-| `listen` | `OTTLA_SET_LISTEN` | `--listen HOST:PORT` | The address to listen on. You can set several. The default is `127.0.0.1:9092`, and also `[::1]:9092` if the host has IPv6. Port 0 selects a free port. |
-| `advertise` | `OTTLA_SET_ADVERTISE` | `--advertise HOST:PORT` | The address that clients are told to connect to. The default is the address they connected to. |
-| `memory` | `OTTLA_SET_MEMORY` | `--memory SIZE` | Short for `memory.budget`. |
-| `[topics.NAME]` | | | A topic that the broker creates when it starts. |
-| `any.setting = value` | `OTTLA_SET_ANY_SETTING` | `--set any.setting=value` | A broker setting from the table below. |
-
-In the file, put a name in quotes if it is also the beginning of another name in the file, such as `\"max.connections\"` beside
-`max.connections.per.ip`. If a setting is unknown or has an invalid value, `ottla serve` ends with exit code 2 and a message that says
-where the setting was given.
-
-| value | how to write it |
+| setting and flag | meaning |
 |---|---|
-| a time | A number in the unit that the name of the setting gives, or a number with `ms`, `s`, `min`, `h`, `d`, `w` or `y`, such as `7d` or `1h30min`. A year has 365.25 days. |
-| a size | A number of bytes, or a number with `KiB`, `MiB`, `GiB` or `TiB`. `1G`, `1Gi` and `1GB` all mean `1GiB`. |
-| a list | Elements separated by commas, or a TOML array. `super.users` has semicolons instead of commas. |
-| a path | `~` at its start means the home directory. |
+| `data` | The data directory, by default `./ottla-data`. |
+| `listen` | One or more addresses, by default `127.0.0.1:9092` and, with IPv6, `[::1]:9092`. Port 0 selects a free port. |
+| `advertise` | The address that clients are told to use, by default the one they connected to. |
+| `memory` | Short for `memory.budget`. |
 
-Units work in the file, in variables and flags, in the console and the HTTP API, and in `ottla config set`, `ottla topic` and `ottla quota set`. In TOML, put a
-value with a unit in quotes. Kafka's tools and client libraries must send plain numbers.
+| value | format |
+|---|---|
+| time | A number in the unit of the setting's name, or with `ms`, `s`, `min`, `h`, `d`, `w` or `y` (365.25 days), such as `1h30min`. |
+| size | A number of bytes, or with `KiB`, `MiB`, `GiB` or `TiB`. `1G`, `1Gi` and `1GB` all mean `1GiB`. |
+| list | Elements separated by commas, or a TOML array. |
+| path | Relative to the working directory. `~` is the home directory. |
 
-If a value has the right type but cannot mean anything, such as `admin` instead of `User:admin` in `super.users`, the broker
-starts and prints a warning. `ottla serve --show-config` prints these warnings too.
-";
+Kafka's tools and client libraries must send plain numbers. In TOML, quote a value with a unit, and a name that begins another
+name in the file, such as `\"max.connections\"` beside `max.connections.per.ip`.
 
-const BROKER_HEAD: &str = "
 ## Broker settings
 
-Clients can change the settings that say `yes` under \"live\" while the broker runs, for example with
-`kafka-configs --alter --entity-type brokers`. The change acts at once, is stored in the data directory, and overrides the
-file and the flags. All other settings are read when the broker starts. Settings marked with * are only checked, stored and
-reported. They have no effect.
-
-Clients can also set the broker settings of Kafka that this table lacks. Those have no effect either. Their descriptions and the log say so.
-The broker refuses one that would promise a protection, such as `create.topic.policy.class.name`.
-
+The broker reads these at its start.
 ";
 
-const GROUP_HEAD: &str = "
-## Group settings
+const LIVE_HEAD: &str = "
+### Live settings
 
-Clients can give these settings to a single group, for example with `kafka-configs --alter --entity-type groups`. If a
-setting is not given, the group uses the broker setting that the last column names. Settings marked with * have no effect.
-Kafka's internal group settings, such as `streams.num.warmup.replicas`, are accepted too, and have no effect.
-
+`ottla config set` and `kafka-configs` can change these while the broker runs. Kafka's other broker settings are accepted without
+effect, unless they promise a protection, as `create.topic.policy.class.name` does.
 ";
 
 const TOPIC_HEAD: &str = "
 ## Topic settings
 
-These settings are given when a topic is created. If a setting is not given, the topic uses the broker setting in the last
-column, if that one is given, or else the default. Ottla checks, stores and reports all of Kafka's topic settings as Kafka
-does. Settings marked with * have no effect, either because they are not implemented yet or because Ottla does not need them.
-
+The live broker settings in parentheses change the default for all topics. If you give several, the first in the list counts.
 ";
 
-/// The whole page.
+const GROUP_HEAD: &str = "
+## Group settings
+
+Set these with `ottla config set --group GROUP`.
+";
+
+const BOUNDS_HEAD: &str = "
+These live broker settings limit the values that a group can choose:
+
+| setting | default | valid |
+|---|---|---|
+";
+
+/// The whole page. A broker setting and the topic or group setting that overrides it share one description.
 fn page() -> String {
-    let mut page = String::from(HEAD);
-    page.push_str(BROKER_HEAD);
-    page.push_str("| setting | type | default | valid | meaning | live |\n|---|---|---|---|---|---|\n");
-    for setting in BROKER.iter().filter(|setting| !setting.internal) {
-        page.push_str(&row(setting, if setting.dynamic { "yes" } else { "" }));
-    }
-    for (head, table) in [(TOPIC_HEAD, TOPIC), (GROUP_HEAD, GROUP)] {
-        page.push_str(head);
-        page.push_str(
-            "| setting | type | default | valid | meaning | broker setting |\n|---|---|---|---|---|---|\n",
-        );
-        for setting in table.iter().filter(|setting| !setting.internal) {
-            let broker: Vec<_> = setting.broker.iter().map(|name| format!("`{name}`")).collect();
-            page.push_str(&row(setting, &broker.join(", ")));
-        }
-    }
-    page
+    let (bounds, broker): (Vec<&Setting>, Vec<&Setting>) = listed(BROKER)
+        .filter(|it| !TOPIC.iter().any(|topic| topic.broker.contains(&it.name)))
+        .partition(|it| it.doc.ends_with("that a client can give to a group."));
+    let overrides = listed(GROUP).filter(|it| !it.broker.is_empty()).map(|it| it.name);
+    [
+        HEAD,
+        &table(broker.iter().copied().filter(|it| !it.dynamic)),
+        LIVE_HEAD,
+        &table(broker.iter().copied().filter(|it| it.dynamic)),
+        TOPIC_HEAD,
+        &table(listed(TOPIC)),
+        GROUP_HEAD,
+        &table(listed(GROUP).filter(|it| it.broker.is_empty())),
+        "The same holds for Kafka's internal group settings, such as `streams.num.warmup.replicas`.\n",
+        &format!("\nThese override the broker setting with the prefix `group.`: {}.\n", quoted(overrides)),
+        BOUNDS_HEAD,
+        &String::from_iter(bounds.into_iter().map(|it| cells(it) + "\n")),
+    ]
+    .concat()
 }
 
-/// A row with this text in the last column.
-fn row(setting: &Setting, last: &str) -> String {
-    let names: Vec<String> = setting.names().map(|name| format!("`{name}`")).collect();
-    format!(
-        "| {}{} | {} | {} | {} | {} | {last} |\n",
-        names.join(", "),
-        if setting.acts { "" } else { " *" },
-        match setting.kind {
-            Kind::Size => "size",
-            kind => kind.kafka_name(),
-        },
-        default(setting),
-        setting.valid,
-        setting.doc,
-    )
+fn listed(table: &'static [Setting]) -> impl Iterator<Item = &'static Setting> {
+    table.iter().filter(|setting| !setting.internal)
+}
+
+/// A table of the settings that have an effect, and then the names of the others.
+fn table(settings: impl Iterator<Item = &'static Setting>) -> String {
+    let (acting, stored): (Vec<&Setting>, Vec<&Setting>) = settings.partition(|it| it.acts);
+    let mut text = String::from("\n| setting | default | valid | meaning |\n|---|---|---|---|\n");
+    text.extend(acting.into_iter().map(|it| format!("{} {} |\n", cells(it), it.doc)));
+    if !stored.is_empty() {
+        let stored = Vec::from_iter(stored.into_iter().map(names)).join(", ");
+        text.extend(["\nThese are checked and stored, but have no effect: ", &stored, ".\n"]);
+    }
+    text
+}
+
+/// The start of a row, without the meaning.
+fn cells(setting: &Setting) -> String {
+    let valid = match (setting.valid.to_string(), setting.kind) {
+        (valid, Kind::List) if valid.is_empty() => "list".into(),
+        (valid, _) => valid,
+    };
+    format!("| {} | {} | {valid} |", names(setting), default(setting))
+}
+
+fn names(setting: &Setting) -> String {
+    let own = quoted(setting.names());
+    if setting.broker.is_empty() {
+        own
+    } else {
+        format!("{own} ({})", quoted(setting.broker.iter().copied()))
+    }
+}
+
+fn quoted(names: impl Iterator<Item = &'static str>) -> String {
+    Vec::from_iter(names.map(|name| format!("`{name}`"))).join(", ")
 }
 
 fn default(setting: &Setting) -> String {
