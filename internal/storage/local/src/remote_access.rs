@@ -74,7 +74,12 @@ pub(crate) fn require() -> io::Result<()> {
 /// Returns `None` if `work` has needed the bucket on a thread that must not wait, even if it has ignored that error.
 pub(crate) fn unless_refused<T>(work: impl FnOnce() -> T) -> Option<T> {
     WAS_REFUSED.set(false);
-    Some(work()).filter(|_| is_allowed() || !WAS_REFUSED.get())
+    Some(work()).filter(|_| !was_refused())
+}
+
+/// Whether [`unless_refused`] will drop the result of the present work.
+pub(crate) fn was_refused() -> bool {
+    !is_allowed() && WAS_REFUSED.get()
 }
 
 /// Notes that a remote file has returned bytes that match the checksums of their object.

@@ -4,6 +4,7 @@ mod by_time;
 mod content;
 mod copy;
 pub(crate) mod epochs;
+mod large_batches;
 mod log_file;
 pub(crate) mod offline;
 mod read;

@@ -6,7 +6,7 @@ use ottla_budget::{RecordWorkers, Untaken, WorkerLimits};
 use ottla_storage::{Clock, LogSettings};
 use parking_lot::{Condvar, Mutex};
 
-use super::{LocalLog, epochs::Epochs, wal_demand::WalDemand};
+use super::{LocalLog, epochs::Epochs, large_batches::LargeBatches, wal_demand::WalDemand};
 use crate::{
     known_damage::KnownDamage,
     segment::{Segment, files::SegmentFiles},
@@ -28,6 +28,7 @@ pub(crate) struct Readers {
     /// twice this many files in the page cache.
     pub(super) run_files: usize,
     pub(super) demand: Mutex<WalDemand>,
+    pub(super) large_batches: LargeBatches,
     pub(super) queue: Mutex<Queue>,
     pub(super) wake: Condvar,
     pub(super) wake_remote: Condvar,
@@ -67,6 +68,7 @@ impl Readers {
             workers: RecordWorkers::new(workers),
             run_files: RUN_FILES_MAX,
             demand: Mutex::default(),
+            large_batches: LargeBatches::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
             wake_remote: Condvar::new(),

@@ -1,23 +1,26 @@
 //! Re-reads records that the caller has read before and dropped. Meanwhile they may have moved from the
 //! write-ahead log into a segment. Their bytes and their order are the same, and they are checked like any other read.
 
-use std::{io, ops::Range, sync::Arc};
+use std::{io, iter, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::{Offset, batch::HEADER_SIZE};
-use ottla_storage::{Log as _, ReadError, ReadOrigin};
+use ottla_storage::{DiskFile as _, Log as _, ReadError, ReadOrigin};
 
 use super::{
     LocalLog,
     content::{SegmentError, check_crc},
+    large_batches::BatchId,
     read::{LARGE_BATCH, SegmentOrigin},
     readers::Readers,
     seek::Seek,
     tail,
     view::Location,
+    wal_run::{load, open_cached},
 };
 use crate::{
-    remote_access::read_verified,
+    gate::Backlog,
+    remote_access::{self, RemoteError, read_verified},
     segment::{Segment, files::Part, headers::Headers, may_follow},
 };
 
@@ -159,10 +162,20 @@ impl Readers {
         {
             return Ok(bytes.into());
         }
+        let id = BatchId { log: log.id, base: first.base_offset, crc: first.crc, len: first.length };
         if first.length > LARGE_BATCH {
+            let part = (start - at) as usize..(end - at) as usize;
+            if let Some(bytes) =
+                self.large_batches.read_part(id, part, &|buf, skip| file.read_at(buf, at + skip))
+            {
+                return Ok(bytes);
+            }
             check_crc(&file, at, &first)?;
         }
         let (bytes, good) = self.read_checked(log, &file, (at, &first), end.max(at + first.length as u64))?;
+        if first.length > LARGE_BATCH {
+            self.large_batches.remember(id, &bytes[..good]);
+        }
         // The caller has reserved memory only for the range.
         let wanted = bytes.get((start - at) as usize..good.min((end - at) as usize));
         wanted.map(Bytes::copy_from_slice).ok_or(SegmentError::damaged(at, "a batch has changed"))
@@ -196,6 +209,9 @@ fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> 
         let batch = batch?;
         if skip < batch.len.into() {
             let (at, end) = (skip as usize, len.saturating_add(skip as usize));
+            if batch.len as usize > LARGE_BATCH {
+                return from_large_unflushed(log, batch.base, at..end);
+            }
             let bytes = tail::bytes_at(log, batch.base, end)?;
             // The caller has reserved memory only for the range.
             return Ok(bytes.get(at..bytes.len().min(end)).map(Bytes::copy_from_slice));
@@ -203,4 +219,30 @@ fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> 
         skip -= u64::from(batch.len);
     }
     Ok(None)
+}
+
+/// Reads a range of the batch that begins at `base`, up to the end of that batch.
+fn from_large_unflushed(log: &LocalLog, base: Offset, part: Range<usize>) -> io::Result<Option<Bytes>> {
+    let Readers { files, large_batches, .. } = &*log.readers;
+    let entry = log.unflushed_run(base, 0)?.into_iter().next().ok_or(io::ErrorKind::UnexpectedEof)?;
+    let id = BatchId { log: log.id, base, crc: entry.crc, len: entry.len as usize };
+    let copy_part = |batch: &[u8]| batch.get(part.start..part.end.min(id.len)).map(Bytes::copy_from_slice);
+    if let Some(batch) = &entry.bytes {
+        return Ok(copy_part(batch));
+    }
+    let read_at = |buf: &mut [u8], skip: u64| {
+        let (file, at) = (open_cached(files, &entry.wal)?, entry.at + skip);
+        load(&files.gate, Backlog::HIGH, file.as_ref(), &mut iter::once(at..at + buf.len() as u64))?;
+        file.read_at(buf, at)
+    };
+    if let Some(bytes) = large_batches.read_part(id, part.clone(), &read_at) {
+        return Ok(Some(bytes));
+    }
+    // Another thread repeats the read of a remote file, so this one must not allocate the whole batch.
+    if remote_access::was_refused() {
+        return Err(RemoteError::NotLocal.into());
+    }
+    let batch = tail::bytes_at(log, base, 0)?;
+    large_batches.remember(id, &batch);
+    Ok(copy_part(&batch))
 }

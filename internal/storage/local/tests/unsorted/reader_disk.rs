@@ -1,4 +1,4 @@
-//! A disk that watches and delays the reads of the reader threads in `wal/`.
+//! A disk that watches and delays the reads of the reader threads in `wal/`, and on request in `logs/`.
 
 use std::{
     io::{self, IoSlice},
@@ -23,6 +23,9 @@ pub struct WalReads {
     pub in_bad_block: Option<&'static str>,
     /// The lengths of the ranges that the system was asked to load, and of long reads.
     pub loads: Vec<u64>,
+    pub bytes: usize,
+    /// Whether the files of `logs/` that are opened from now on count too.
+    pub include_segments: bool,
 }
 
 #[derive(Debug)]
@@ -34,7 +37,8 @@ struct ReaderFile(Arc<dyn DiskFile>, Arc<Mutex<WalReads>>);
 impl Disk for ReaderDisk {
     fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         let (file, is_wal) = (self.0.open(path, access, kind)?, path.iter().any(|part| part == "wal"));
-        Ok(if is_wal { Arc::new(ReaderFile(file, self.1.clone())) } else { file })
+        let is_watched = is_wal || (self.1.lock().include_segments && path.iter().any(|part| part == "logs"));
+        Ok(if is_watched { Arc::new(ReaderFile(file, self.1.clone())) } else { file })
     }
 
     fn writes_direct(&self) -> bool {
@@ -90,6 +94,7 @@ impl DiskFile for ReaderFile {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
             reads.loads.extend(Some(buf.len() as u64).filter(|len| *len > 64 << 10));
+            reads.bytes += buf.len();
             let left = reads.slow_after;
             reads.slow_after = left.and_then(|left| left.checked_sub(1));
             drop(reads);

@@ -255,3 +255,35 @@ fn only_readers_of_several_logs_load_whole_files() {
         store.close();
     });
 }
+
+#[test]
+fn a_large_batch_is_not_verified_again_for_each_part() {
+    simulated(async || {
+        let disk = SimDisk::recording(Path::new(ROOT));
+        let bytes = batch(&"abcdefg".repeat(200_000), 1);
+        for sorting in [Sorting::Never, Sorting::ByLoad] {
+            let mut store = open(&disk, 1, &options(sorting));
+            let log = store.log(1);
+            if sorting == Sorting::Never {
+                store.append(&log, bytes.clone()).await.unwrap();
+            }
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            assert_eq!(store.store.sorting_metrics().unsorted_bytes > 0, sorting == Sorting::Never);
+            store.close();
+
+            // This disk cannot tell what is cached, so no range of a segment is trusted.
+            let (store, reads) = watched(&disk, &options(sorting));
+            reads.lock().include_segments = true;
+            let (log, mut all) = (store.log(1), Vec::new());
+            while all.len() < bytes.len() {
+                all.extend(
+                    log.clone().read_again(Offset(0).into(), all.len() as u64, 150_000).await.unwrap(),
+                );
+            }
+            assert!(all[16..] == bytes[16..]);
+            let passes = reads.lock().bytes / bytes.len();
+            assert!((1..5).contains(&passes), "{sorting:?}: {passes}");
+            store.close();
+        }
+    });
+}
