@@ -3,7 +3,7 @@
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
     os::{fd::OwnedFd, unix::net::UnixStream},
-    process::Stdio,
+    process::{Command, Stdio},
     thread,
 };
 
@@ -12,6 +12,7 @@ use ottla_protocol::{
     messages::{consumer_group_heartbeat::ConsumerGroupHeartbeatRequest, delete_groups::DeleteGroupsRequest},
 };
 use ottla_testing_internal::{Process, Signal, TestClient, eventually};
+use serde_json::json;
 
 use super::{
     check_produced, create,
@@ -109,4 +110,25 @@ fn a_full_output_hangs_neither_the_start_nor_the_stop() {
     manager.await_ready();
     let ended = [broker.end(Signal::TERM), wrong.wait(), temporary.wait()];
     assert_eq!(ended.map(|it| it.unwrap().code()), [0, 2, 2].map(Some));
+}
+
+#[test]
+fn the_audit_log_has_no_refused_cancellation() {
+    let (reader, writer) = io::pipe().unwrap();
+    let web = start(writer);
+    for (name, is_protected) in [("kept", true), ("emptied", false)] {
+        let settings =
+            json!({"schedule.target": "now", "deletion.protection.enable": is_protected.to_string()});
+        assert_eq!(web.call("POST", "/api/v1/topics", &json!({"name": name, "settings": settings})).0, 201);
+        let (status, _) =
+            web.call("DELETE", &format!("/api/v1/topics/{name}/scheduled"), &json!({"all": true}));
+        assert_eq!(status, if is_protected { 409 } else { 200 });
+        let line = format!("queue cancel {name} --all --yes -b {}", web.broker.addresses[0]);
+        let output = Command::new(env!("CARGO_BIN_EXE_ottla")).args(line.split(' ')).output().unwrap();
+        assert_eq!(output.status.success(), !is_protected, "{output:?}");
+    }
+    create(&mut web.broker.client(), "the-end");
+    let lines = BufReader::new(reader).lines().map(Result::unwrap).take_while(|it| !it.contains("the-end"));
+    let lines = Vec::from_iter(lines.filter(|it| it.contains("ottla_audit") && it.contains("cancelled")));
+    assert!(lines.len() == 2 && lines.iter().all(|it| it.contains("emptied")), "{lines:?}");
 }

@@ -77,12 +77,15 @@ impl ScheduleCall {
         if self.cancels { Operation::Delete } else { Operation::Read }
     }
 
-    /// Its line in the audit log. `None` if it only reads.
-    pub fn change(&self) -> Option<&'static str> {
-        self.cancels.then_some(if self.all {
-            "cancelled all scheduled records"
-        } else {
-            "cancelled the scheduled records of a key"
+    /// Its line in the audit log. `None` if it only reads, or was refused.
+    pub fn change(&self, outcome: &Result<Value, ScheduleError>) -> Option<&'static str> {
+        self.cancels.then_some(match outcome {
+            Ok(_) if self.all => "cancelled all scheduled records",
+            Ok(_) => "cancelled the scheduled records of a key",
+            Err(ScheduleError::Invalid(_) | ScheduleError::NoSchedule(_) | ScheduleError::Protected(_)) => {
+                return None;
+            }
+            Err(_) => "may have cancelled some scheduled records",
         })
     }
 

@@ -42,10 +42,12 @@ pub(crate) async fn cancel(request: Request) -> Answer {
 
 async fn answer(request: Request, call: ScheduleCall) -> Answer {
     request.check(call.operation(), ResourceKind::Topic, &call.topic)?;
-    if let Some(change) = call.change() {
+    let outcome = request.broker().delivery().answer_schedule_call(&call).await;
+    if let Some(change) = call.change(&outcome) {
         request.audit(change, &call.topic);
     }
-    match request.broker().delivery().answer_schedule_call(&call).await {
+    match outcome {
+        // `OperatorError` cannot get a variant for this, because programs for release 0.3 may match all of its variants.
         Err(ScheduleError::Protected(why)) => Err(Error::new(StatusCode::CONFLICT, why.to_string())),
         answer => Ok(Reply::json(&answer.map_err(OperatorError::from)?)),
     }

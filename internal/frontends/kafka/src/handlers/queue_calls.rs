@@ -63,9 +63,12 @@ pub(super) async fn answer(context: &Context, call: QueueCall) -> Result<Value, 
         QueueCall::DescribeQueue(group) => describe(context, &group).await,
         QueueCall::Schedule(call) => {
             require(context, call.operation(), ResourceKind::Topic, &call.topic)?;
-            call.change().iter().for_each(|change| context.audit_change(change, &call.topic));
-            let broker = context.broker().clone();
-            let task = spawn_local(async move { broker.delivery().answer_schedule_call(&call).await });
+            let context = context.clone();
+            let task = spawn_local(async move {
+                let outcome = context.broker().delivery().answer_schedule_call(&call).await;
+                call.change(&outcome).iter().for_each(|change| context.audit_change(change, &call.topic));
+                outcome
+            });
             Ok(task.await.map_err(|error| unavailable(&error))?.map_err(OperatorError::from)?)
         }
         // A task finishes the step even if the connection closes. Otherwise the next call would repeat its jobs.
