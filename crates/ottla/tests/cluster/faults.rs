@@ -70,12 +70,12 @@ impl Member {
         Self(HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() })
     }
 
-    /// Checks that the member is still in its first generation.
+    /// Checks that the member is still in its first generation. A broker closes connections until it has rejoined the cluster.
     fn check(&self, deployment: &Deployment) {
         assert!(
             eventually(|| {
                 let answer = coordinator(deployment, &self.0.group_id)
-                    .map(|mut client| client.call(2, &self.0).error_code);
+                    .and_then(|mut client| Some(client.try_call(2, &self.0).ok()?.error_code));
                 assert!(
                     matches!(answer, None | Some(ErrorCode::NONE | ErrorCode::NOT_COORDINATOR)),
                     "{answer:?}"
@@ -89,7 +89,7 @@ impl Member {
 
 fn coordinator(deployment: &Deployment, group: &Str) -> Option<TestClient> {
     let request = FindCoordinatorRequest { key: group.clone(), ..Default::default() };
-    let found = TestClient::connect(deployment.brokers[0].address).call(2, &request).node_id;
+    let found = TestClient::connect(deployment.brokers[0].address).try_call(2, &request).ok()?.node_id;
     deployment
         .brokers
         .iter()
@@ -168,7 +168,10 @@ fn brokers_fail() {
         "SIGSTOP",
         rounds(),
         |it, at| it.brokers[at].signal(Signal::STOP),
-        |it, at| it.brokers[at].signal(Signal::CONT),
+        |it, at| {
+            it.brokers[at].signal(Signal::CONT);
+            it.await_balance();
+        },
     );
     let stall = trial
         .survive(|it| it.brokers[1].to_postgres.swallow(true), |it| it.brokers[1].to_postgres.swallow(false));

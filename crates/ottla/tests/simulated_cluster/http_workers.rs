@@ -1,11 +1,16 @@
 //! HTTP workers of a queue whose partitions have several leaders.
 
-use std::thread;
+use std::{sync::Arc, thread, time::Duration};
 
+use ottla_engine::queues::Queue;
 use ottla_lean::{SortedSet, task::block_thread_on};
 use ottla_simulator::simulate;
 use ottla_storage::SHARDS;
 use serde_json::{Value, json};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
 use super::site::{Member, Site, until};
 
@@ -44,6 +49,11 @@ fn accept(member: &Member, job: &Value) -> u16 {
     call(member, "accept", json!({"receipt": job["receipt"]})).0
 }
 
+fn open(member: &Member, partition: usize, waiter: &Arc<Notify>) -> Arc<Queue> {
+    let broker = member.kafka.broker();
+    broker.queues().open(&"q".into(), broker.topics().named("q").unwrap(), partition as i32, waiter).unwrap()
+}
+
 #[test]
 fn any_broker_serves_the_jobs_of_all_leaders() {
     simulate(1, |_| {
@@ -78,5 +88,36 @@ fn a_takeover_ends_receipts_and_a_waiting_worker_gets_the_job() {
         let new = receive(first);
         until(|| first.shards() == SHARDS);
         assert_eq!([accept(first, &old), accept(first, &new)], [409, 200]);
+    });
+}
+
+#[test]
+fn a_leader_offers_jobs_only_while_no_other_can_have_taken_over() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let members = site.start();
+        let (partition, [first, second]) = (create(&members), &members);
+        add(first, partition);
+        let queue = open(second, partition, &Arc::default());
+        site.runtime.block_on(queue.refresh()).unwrap();
+
+        second.host.set_busy(true);
+        site.runtime.block_on(async { sleep(Duration::from_secs(5)).await });
+        let offers_while_busy = queue.may_have_jobs();
+        second.host.set_busy(false);
+        assert!(offers_while_busy);
+
+        second.host.set_frozen(true);
+        until(|| !queue.may_have_jobs());
+        assert_eq!(first.shards(), SHARDS / 2);
+        let waiter = Arc::default();
+        open(second, partition, &waiter);
+        second.host.set_frozen(false);
+        site.runtime.block_on(async { timeout(Duration::from_secs(1), waiter.notified()).await }).unwrap();
+        assert!(queue.may_have_jobs());
+
+        second.host.set_frozen(true);
+        assert_eq!(accept(first, &receive(first)), 200);
+        assert_eq!((second.shards(), queue.may_have_jobs()), (SHARDS / 2, false));
     });
 }

@@ -224,6 +224,12 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// The tenure of a shard, if this broker serves it now.
     fn tenure(&self, shard: Shard) -> Option<Tenure>;
 
+    /// Whether the last heartbeat is so recent that no other broker can have fenced this one for its silence. Otherwise the
+    /// state in memory may be outdated, although [`epoch`](Self::epoch) does not show that yet.
+    fn has_lease(&self) -> bool {
+        true
+    }
+
     /// Whether this broker serves all shards that it should have, and its view shows that.
     fn has_its_shards(&self) -> bool;
 

@@ -7,7 +7,7 @@
 //! | [`meta`], [`objects`] | the two traits that carry all I/O of logs and membership |
 //! | `postgres` | their implementations in the database, and the stores of topics, groups and users |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
-//! | `incarnation`, `append`, `intake`, `outbox`, `follower`, `moves`, `upkeep_state` | the parts of that state; `membership`, `write`, `log` and `upkeep` drive them |
+//! | `incarnation`, `lease`, `append`, `intake`, `outbox`, `follower`, `moves`, `upkeep_state` | the parts of that state; `membership`, `write`, `log` and `upkeep` drive them |
 //! | `assignment` | the broker that should own each shard |
 //! | `lifetime` | how long a new object will probably exist |
 //! | `mark` | the object that tells copies of the database apart |
@@ -43,6 +43,7 @@ pub mod fuzzing;
 mod import;
 mod incarnation;
 mod intake;
+mod lease;
 mod lifetime;
 mod log;
 mod mark;

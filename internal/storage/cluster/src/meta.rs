@@ -386,7 +386,7 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Sets [`BrokerRow::together`].
     async fn offer_together(&self, shards: ShardSet) -> Result<(), Lost>;
 
-    /// Raises the broker's heartbeat, and changes nothing else.
+    /// Raises the broker's heartbeat, and changes nothing else. Fails if the broker is fenced.
     async fn keep_alive(&self) -> Result<(), Lost>;
 
     /// Starts a task that can call [`keep_alive`](Self::keep_alive) while the storage's thread is busy.

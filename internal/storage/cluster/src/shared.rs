@@ -28,6 +28,7 @@ use crate::{
     follower::Follower,
     incarnation::Incarnation,
     intake::{Intake, WriterSignals},
+    lease::Lease,
     meta::{ObjectRow, ShardSet},
     moves::Moves,
     objects::ObjectId,
@@ -59,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) follower: Follower,
     pub(crate) peers: Peers,
     pub(crate) moves: Moves,
+    pub(crate) lease: Arc<Lease>,
     /// See [`Cluster::is_unreachable`](ottla_storage::Cluster::is_unreachable).
     pub(crate) is_unreachable: Mutex<bool>,
     pub(crate) state: Mutex<StorageState>,
@@ -186,6 +188,7 @@ impl Shared {
             follower: Follower::default(),
             peers: Peers::new(limits.calls),
             moves: Moves::default(),
+            lease: Arc::default(),
             is_unreachable: Mutex::new(options.is_unreachable),
             state: Mutex::new(state),
             view: watch::Sender::default(),

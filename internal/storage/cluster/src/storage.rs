@@ -135,6 +135,10 @@ impl Cluster for Shared {
         self.state.lock().served(shard)?.tenure.clone()
     }
 
+    fn has_lease(&self) -> bool {
+        self.lease.is_valid()
+    }
+
     fn has_its_shards(&self) -> bool {
         Shared::has_its_shards(self)
     }

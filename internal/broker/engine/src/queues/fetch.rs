@@ -130,10 +130,16 @@ impl Queue {
     }
 
     /// From the first available record to the end of those that the group may see.
+    ///
+    /// Without a lease there are none: a new leader may have finished them, and a delivery stores nothing that a fence would refuse.
     pub(super) fn wanted_offsets(&self) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
-        let bounds = self.log.bounds();
+        let (has_lease, bounds) = (self.has_lease(), self.log.bounds());
         self.with(|it| {
             it.is_dirty |= it.window.delete_before(bounds.log_start.0);
+            if !has_lease {
+                it.awaits_lease = true;
+                return Ok(None);
+            }
             let isolation = it.settings.isolation;
             let offsets =
                 it.window.next_available(&it.settings.rules).map(|next| next..isolation.end(bounds).0);

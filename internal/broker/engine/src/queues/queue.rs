@@ -60,6 +60,8 @@ pub(super) struct Loaded {
     pub(super) settings: QueueSettings,
     /// Whether the window has changes that nobody waits for, and that are not stored yet.
     pub(super) is_dirty: bool,
+    /// Whether the sessions must be woken when the broker has its lease again.
+    pub(super) awaits_lease: bool,
     settings_version: u64,
     leader_epoch: LeaderEpoch,
     /// The versions of the row, from the claim to the last write.
@@ -265,6 +267,10 @@ impl Queue {
         let _ = self.with(|it| {
             let (rules, now) = (&it.settings.rules, self.context.env.clock.monotonic());
             it.is_dirty |= it.window.tick(rules, now);
+            if it.awaits_lease && self.has_lease() {
+                it.awaits_lease = false;
+                self.wake();
+            }
             if it.window.is_paused(rules) {
                 it.window.choose_probe(it.settings.isolation.end(self.log.bounds()).0, rules, now);
             }
@@ -322,6 +328,10 @@ impl Queue {
     /// Whether records are locked. A lock needs no session.
     pub(super) fn has_locks(&self) -> bool {
         self.state.lock().as_ref().is_some_and(|it| it.window.held() > 0)
+    }
+
+    pub(super) fn has_lease(&self) -> bool {
+        self.context.env.ownership.peers().has_lease()
     }
 
     /// Runs work on the window if that is current. Then it wakes the sessions if records have become available.
@@ -437,6 +447,7 @@ impl Queue {
             window,
             settings,
             is_dirty,
+            awaits_lease: false,
             settings_version,
             leader_epoch,
             versions,

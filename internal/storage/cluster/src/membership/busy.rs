@@ -9,7 +9,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::meta::{Lost, Meta};
+use super::heartbeats::LEASE;
+use crate::{
+    lease::Lease,
+    meta::{Lost, Meta},
+};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 /// The storage's thread is busy if it does not answer a probe within this time.
@@ -18,23 +22,24 @@ const BUSY_AFTER: Duration = Duration::from_millis(100);
 const BUSY_MAX: Duration = Duration::from_secs(10);
 
 /// Starts the other thread's task, and answers its probes. That task ends after this future is dropped.
-pub(super) async fn answer_probes(meta: &Arc<dyn Meta>) -> Result<Infallible, Lost> {
+pub(super) async fn answer_probes(meta: &Arc<dyn Meta>, lease: &Arc<Lease>) -> Result<Infallible, Lost> {
     let (sender, mut probes) = mpsc::channel(1);
-    meta.spawn_on_heartbeat_thread(Box::pin(probe(meta.clone(), sender)));
+    meta.spawn_on_heartbeat_thread(Box::pin(probe(meta.clone(), lease.clone(), sender)));
     while let Some(probe) = probes.recv().await {
         let _ = probe.send(());
     }
     Err(Lost("the thread for heartbeats has ended".into()))
 }
 
-async fn probe(meta: Arc<dyn Meta>, probes: mpsc::Sender<oneshot::Sender<()>>) {
+async fn probe(meta: Arc<dyn Meta>, lease: Arc<Lease>, probes: mpsc::Sender<oneshot::Sender<()>>) {
     while timeout(PROBE_INTERVAL, probes.closed()).await.is_err() {
         let ((probe, mut answer), began) = (oneshot::channel(), Instant::now());
         let _ = probes.try_send(probe);
         while timeout(BUSY_AFTER, &mut answer).await.is_err() {
-            if began.elapsed() < BUSY_MAX {
-                // A failure closes the connections, which the storage's thread then reports.
-                let _ = meta.keep_alive().await;
+            let now = Instant::now();
+            // A failure closes the connections, which the storage's thread then reports.
+            if now < began + BUSY_MAX && meta.keep_alive().await.is_ok() {
+                lease.extend_to(now + LEASE);
             }
             sleep(PROBE_INTERVAL).await;
         }

@@ -29,6 +29,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// A broker whose heartbeat stands still for this long is dead.
 pub(super) const DEAD_AFTER: Duration = Duration::from_secs(3);
+/// How long the lease lasts, from the start of a successful heartbeat. Another broker may count up to one interval of silence too much.
+pub(super) const LEASE: Duration = DEAD_AFTER.saturating_sub(HEARTBEAT_INTERVAL);
 /// While its own heartbeats take longer, a broker does not count the silence of others: the database may be slow for all.
 const SLOW_HEARTBEAT: Duration = Duration::from_millis(200);
 /// An incarnation ends when its own heartbeats fail for this long. By then, the others have fenced it if they can.
@@ -58,6 +60,7 @@ pub(super) async fn heartbeat(
         let calls =
             async { tokio::try_join!(incarnation.meta.heartbeat(condition), incarnation.meta.roster()) };
         let ((), roster) = timeout_at(began + GIVE_UP_AFTER, calls).await.map_err(too_slow)??;
+        shared.lease.extend_to(began + LEASE);
         incarnation.heartbeats_done.fetch_add(1, Ordering::SeqCst);
         shared.progress.notify_waiters();
         let watched = if began.elapsed() <= SLOW_HEARTBEAT {

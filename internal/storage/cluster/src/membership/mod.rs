@@ -70,6 +70,11 @@ const JOIN_PAUSE: Duration = Duration::from_millis(200);
 const INCARNATION_MIN: Duration = Duration::from_secs(1);
 /// A broker without an incarnation sends clients away after this long without a heartbeat.
 const OUTDATED_AFTER: Duration = Duration::from_secs(3);
+/// How long a broker that was silent sends clients away before it joins again.
+///
+/// Those clients all ask for metadata at once, so the partitions must not return at that moment. If librdkafka learns of a move
+/// and of its reversal within milliseconds, it can keep the wrong leader until the next move (`rd_kafka_toppar_broker_update`).
+const RETURN_PAUSE: Duration = Duration::from_millis(500);
 /// How long a closing broker tries to delete its row. Otherwise, the others do it.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 /// The subject of the case for failed attempts to join.
@@ -138,7 +143,7 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
     let Err(lost): Result<Infallible, Lost> = tokio::select! {
         biased;
         lost = Box::pin(heartbeats::heartbeat(shared, &incarnation, health, &mut last_heartbeat)) => lost,
-        lost = Box::pin(busy::answer_probes(&incarnation.meta)) => lost,
+        lost = Box::pin(busy::answer_probes(&incarnation.meta, &shared.lease)) => lost,
         lost = incarnation.meta.watch_server() => lost,
         lost = Box::pin(mark::keep(shared, &incarnation)) => lost,
         lost = Box::pin(owner::keep(shared, &incarnation)) => lost,
@@ -203,6 +208,9 @@ async fn join_again(
     server: &mut usize,
 ) -> Result<Incarnation, JoinError> {
     let attempts = async {
+        if previous.last_heartbeat.elapsed() >= OUTDATED_AFTER {
+            sleep(RETURN_PAUSE).await;
+        }
         loop {
             match join::join(shared, Some(previous), health.condition(shared), server).await {
                 Err(error @ (JoinError::Database(_) | JoinError::Bucket(_))) => {

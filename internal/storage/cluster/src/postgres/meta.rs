@@ -167,7 +167,11 @@ impl Meta for Session {
             "UPDATE broker SET beat = beat + 1 WHERE life = $1 RETURNING set_config('synchronous_commit', 'off', true)",
             self.incarnation.0,
         );
-        self.call(&self.heartbeats, raise).await.map(drop)
+        if self.call(&self.heartbeats, raise).await?.is_empty() {
+            Err(self.end(Lost::fenced()))
+        } else {
+            Ok(())
+        }
     }
 
     fn spawn_on_heartbeat_thread(&self, task: BoxFuture<()>) {

@@ -148,6 +148,22 @@ async fn a_broker_without_the_database_sends_clients_away_and_returns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn clients_of_a_thawed_broker_can_follow_the_takeover_before_its_shards_return() {
+    let (cluster, topic) = cluster(8).await;
+    let (thawed, other) = (
+        Broker::start(&cluster, &topic, options(1)).await,
+        Broker::start(&cluster, &topic, options(2)).await,
+    );
+    thawed.host.set_frozen(true);
+    assert!(within(seconds(5), async || other.shards() == SHARDS).await);
+    thawed.host.set_frozen(false);
+    sleep(millis(450)).await;
+    assert!(thawed.cluster().view().is_outdated);
+    assert_eq!((other.shards(), other.cluster().view().nodes.len()), (SHARDS, 1));
+    assert!(within(seconds(1), async || thawed.shards() == SHARDS / 2).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_alone_lacks_the_bucket_gives_up_its_shards() {
     let (cluster, topic) = cluster(8).await;
     let (old, new) = (
