@@ -182,8 +182,8 @@ impl Error {
         self.inner.kind
     }
 
-    /// Kafka's name for the error with which a broker refused a call of [`Admin`](crate::Admin), such as
-    /// `TOPIC_ALREADY_EXISTS`. Errors of producers and consumers may lack it.
+    /// Kafka's name for the error with which a broker refused a batch, a password or a call of [`Admin`](crate::Admin),
+    /// such as `TOPIC_ALREADY_EXISTS`. Other errors may lack it.
     pub fn code_name(&self) -> Option<&'static str> {
         self.inner.code?.name()
     }

@@ -110,7 +110,7 @@ impl Admin {
     /// The cluster would refuse, or does not respond in time.
     #[doc(hidden)]
     pub async fn validate_configs(&self, changes: ConfigChanges) -> Result<(), Error> {
-        ask_all::<ValidateConfigs>(&self.kafka, &[], vec![(changes.resource, changes.changes)])
+        ask_all::<AlterConfigs<true>>(&self.kafka, &[], vec![(changes.resource, changes.changes)])
             .await?
             .remove(0)
             .1
@@ -144,36 +144,9 @@ fn explained(resource: &ConfigResource, error: Error) -> Error {
     Error::because(ErrorKind::UnsupportedVersion, what, error)
 }
 
-/// [`AlterConfigs`], but the broker changes nothing.
-struct ValidateConfigs;
+struct AlterConfigs<const VALIDATE_ONLY: bool = false>;
 
-impl SplitRequest for ValidateConfigs {
-    type Key = ConfigResource;
-    type Question = Vec<Change>;
-    type Request = IncrementalAlterConfigsRequest;
-    type Answer = ();
-
-    const VERSION_MIN: i16 = AlterConfigs::VERSION_MIN;
-
-    fn name(key: &ConfigResource) -> String {
-        AlterConfigs::name(key)
-    }
-
-    fn request(part: &[(&ConfigResource, &Vec<Change>)]) -> IncrementalAlterConfigsRequest {
-        IncrementalAlterConfigsRequest { validate_only: true, ..AlterConfigs::request(part) }
-    }
-
-    fn answers(
-        response: IncrementalAlterConfigsResponse,
-        part: &[(&ConfigResource, &Vec<Change>)],
-    ) -> Result<Answers<Self>, Error> {
-        AlterConfigs::answers(response, part)
-    }
-}
-
-struct AlterConfigs;
-
-impl SplitRequest for AlterConfigs {
+impl<const VALIDATE_ONLY: bool> SplitRequest for AlterConfigs<VALIDATE_ONLY> {
     type Key = ConfigResource;
     type Question = Vec<Change>;
     type Request = IncrementalAlterConfigsRequest;
@@ -203,6 +176,7 @@ impl SplitRequest for AlterConfigs {
         };
         IncrementalAlterConfigsRequest {
             resources: part.iter().map(resource).collect(),
+            validate_only: VALIDATE_ONLY,
             ..IncrementalAlterConfigsRequest::default()
         }
     }

@@ -191,40 +191,16 @@ impl Admin {
     /// The cluster would refuse, or does not respond in time.
     #[doc(hidden)]
     pub async fn validate_quotas(&self, changes: QuotaChanges) -> Result<(), Error> {
-        ask_all::<ValidateQuotas>(&self.kafka, &[], vec![(changes.entity, changes.values)]).await?.remove(0).1
+        ask_all::<AlterClientQuotas<true>>(&self.kafka, &[], vec![(changes.entity, changes.values)])
+            .await?
+            .remove(0)
+            .1
     }
 }
 
-/// [`AlterClientQuotas`], but the broker changes nothing.
-struct ValidateQuotas;
+struct AlterClientQuotas<const VALIDATE_ONLY: bool = false>;
 
-impl SplitRequest for ValidateQuotas {
-    type Key = QuotaEntity;
-    type Question = NewValues;
-    type Request = AlterClientQuotasRequest;
-    type Answer = ();
-
-    const VERSION_MIN: i16 = AlterClientQuotas::VERSION_MIN;
-
-    fn name(key: &QuotaEntity) -> String {
-        AlterClientQuotas::name(key)
-    }
-
-    fn request(part: &[(&QuotaEntity, &NewValues)]) -> AlterClientQuotasRequest {
-        AlterClientQuotasRequest { validate_only: true, ..AlterClientQuotas::request(part) }
-    }
-
-    fn answers(
-        response: AlterClientQuotasResponse,
-        part: &[(&QuotaEntity, &NewValues)],
-    ) -> Result<Answers<Self>, Error> {
-        AlterClientQuotas::answers(response, part)
-    }
-}
-
-struct AlterClientQuotas;
-
-impl SplitRequest for AlterClientQuotas {
+impl<const VALIDATE_ONLY: bool> SplitRequest for AlterClientQuotas<VALIDATE_ONLY> {
     type Key = QuotaEntity;
     type Question = NewValues;
     type Request = AlterClientQuotasRequest;
@@ -249,7 +225,11 @@ impl SplitRequest for AlterClientQuotas {
             ops: values.iter().map(change).collect(),
             ..Default::default()
         });
-        AlterClientQuotasRequest { entries: entries.collect(), ..Default::default() }
+        AlterClientQuotasRequest {
+            entries: entries.collect(),
+            validate_only: VALIDATE_ONLY,
+            ..Default::default()
+        }
     }
 
     fn answers(

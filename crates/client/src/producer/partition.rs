@@ -260,8 +260,7 @@ impl Partition {
             failed.invalid = invalid.map(|(index, error)| (index, self.of_record(written, &error))).collect();
             if failed.invalid.is_empty() {
                 // If no record were marked as invalid, callers that retry would do so forever.
-                let what = others.to_string();
-                failed.error = self.of_record(written, &Error::new(ErrorKind::InvalidRecord, what));
+                failed.error = self.of_record(written, &others.clone().with_kind(ErrorKind::InvalidRecord));
             }
         }
         Some(settled)

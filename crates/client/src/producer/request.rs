@@ -159,10 +159,8 @@ fn end(batch: &Batch, told: &PartitionProduceResponse) -> Ended {
     let code = told.error_code;
     let doing = || format!("producing to partition {} of topic {}", batch.partition, batch.topic);
     let reason = told.record_errors.first().and_then(|first| first.batch_index_error_message.as_deref());
-    let error = |kind| {
-        let refused = Error::refused(code, &doing(), told.error_message.as_deref().or(reason));
-        Error::new(kind, refused.to_string())
-    };
+    let error =
+        |kind| Error::refused(code, &doing(), told.error_message.as_deref().or(reason)).with_kind(kind);
     match code {
         ErrorCode::NONE => Ended::Written(Some(told.base_offset).filter(|offset| *offset >= 0)),
         ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Ended::Written(None),
@@ -220,12 +218,13 @@ fn refused_records(told: &PartitionProduceResponse, doing: &str) -> Ended {
     let invalid = told.record_errors.iter().filter_map(|record| {
         let refused =
             Error::refused(told.error_code, doing, reason(&record.batch_index_error_message).as_deref());
-        let error = Error::new(ErrorKind::InvalidRecord, refused.to_string());
+        let error = refused.with_kind(ErrorKind::InvalidRecord);
         Some((u32::try_from(record.batch_index).ok()?, error))
     });
     let what =
         format!("{doing} was refused because of another record in the same batch: {}", told.error_code);
-    Ended::Invalid { records: invalid.collect(), others: Error::new(ErrorKind::Retriable, what) }
+    let others = Error::new(ErrorKind::Retriable, what).with_code(told.error_code);
+    Ended::Invalid { records: invalid.collect(), others }
 }
 
 /// The result for each batch of a request that got no response.

@@ -137,10 +137,8 @@ impl Dialogue<'_> {
             let why = answer.error_message.filter(|it| !it.is_empty());
             let why = why.map_or_else(|| code.to_string(), |it| quote(&it));
             let kind = if code.is_retriable() { ErrorKind::Retriable } else { ErrorKind::Auth };
-            return Err(Error::new(
-                kind,
-                format!("the broker refused the credentials for {}: {why}", self.mechanism),
-            ));
+            let what = format!("the broker refused the credentials for {}: {why}", self.mechanism);
+            return Err(Error::new(kind, what).with_code(code));
         }
         let lasts = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         self.ends_at = lasts.map(|ms| asked_at + Duration::from_millis(ms).min(SESSION_MAX));

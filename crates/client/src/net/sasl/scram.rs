@@ -8,6 +8,7 @@ use hmac::{
     digest::{Digest, core_api::BlockSizeUser},
 };
 use ottla_lean::task::spawn_blocking;
+use ottla_protocol::ErrorCode;
 use pbkdf2::pbkdf2_hmac_array;
 use sha2::{Sha256, Sha512};
 use tokio::sync::Mutex;
@@ -122,7 +123,8 @@ fn respond<D: Digest + BlockSizeUser>(
 
 fn verify(message: &[u8], expected: impl Mac) -> Result<(), Error> {
     if message.starts_with(b"e=") {
-        return Err(refused("the broker refused the credentials for SCRAM"));
+        let error = refused("the broker refused the credentials for SCRAM");
+        return Err(error.with_code(ErrorCode::SASL_AUTHENTICATION_FAILED));
     }
     let field = message.split(|byte| *byte == b',').next().and_then(|field| field.strip_prefix(b"v="));
     let signature = field.and_then(|field| STANDARD.decode(field).ok()).unwrap_or_default();

@@ -286,7 +286,7 @@ impl Planner<'_> {
             match KafkaBuilder::from(self.context.config(&[], &[])?.with_sasl(login)).connect().await {
                 Ok(_) => verdict = Some(true),
                 Err(error) if error.kind() != ErrorKind::Auth => return Err(error.into()),
-                Err(error) if error.to_string().contains("refused the credentials") => {
+                Err(error) if error.code_name() == Some("SASL_AUTHENTICATION_FAILED") => {
                     return Ok(Some(false));
                 }
                 // The listener does not offer this mechanism.

@@ -177,21 +177,21 @@ impl<'a> Destination<'a> {
 
     /// Returns the number of lines that are too large. Any other refusal concerns all lines, so they wait for a remedy.
     async fn deliver(&mut self, records: &mut dyn Iterator<Item = Record>) -> usize {
-        // The errors of a producer have Kafka's code only in their text.
-        let has_code = |error: &Error, code| error.to_string().contains(code);
         let mut failed = self.attempt(records).await;
         let (mut too_large, mut has_new_times) = (0, false);
         loop {
             let count = failed.len();
             // The producer has split the batch into single records, unless it may be written.
             failed.retain(|(record, error)| {
-                !(has_code(error, "_TOO_LARGE") && error.written() == Some(Written::No))
+                let is_too_large =
+                    matches!(error.code_name(), Some("MESSAGE_TOO_LARGE" | "RECORD_LIST_TOO_LARGE"));
+                !(is_too_large && error.written() == Some(Written::No))
                     || record.headers.iter().any(|it| &*it.name == DROPPED)
             });
             too_large += count - failed.len();
             let Some((_, error)) = failed.first() else { break };
             // The lines are too old for the topic, or the clock was wrong.
-            let has_bad_time = failed.iter().any(|(_, error)| has_code(error, "INVALID_TIMESTAMP"));
+            let has_bad_time = failed.iter().any(|(_, error)| error.code_name() == Some("INVALID_TIMESTAMP"));
             if !has_bad_time || mem::replace(&mut has_new_times, true) {
                 self.warn(&in_words(error));
                 tokio::time::sleep(RETRY_PAUSE).await;
