@@ -263,7 +263,10 @@ fn unreadable_jobs_do_not_look_like_an_empty_queue() {
     let shell = prepare(broker.address(), "-p 1");
     shell.check("echo a | ottla produce q -q", "");
     broker.memory_log("q", 0).set_broken(true);
-    shell.check("ottla queue work q -- true 2>log & eventually 'grep \"Still trying: fetching\" log'; kill $!; wait $!", "");
+    for command in ["queue work q -- true", "consume q --share q", "consume q"] {
+        let warns = "eventually 'grep \"Still trying: fetching\" log'";
+        shell.check(&format!("ottla {command} 2>log & {warns}; kill $!; wait $! && rm log"), "");
+    }
     for command in [
         "queue work q --idle 0s -- true",
         "consume q --share q --idle 0s",

@@ -11,6 +11,7 @@ mod schemas;
 pub(crate) mod share;
 mod source;
 mod template;
+pub(crate) mod unreadable;
 
 use std::{
     pin::pin,
@@ -27,7 +28,7 @@ use ottla_lean::boxed;
 use ottla_schema::ProtobufChoice;
 use ottla_search::Encoding;
 
-use self::{output::Output, source::Source, template::Template};
+use self::{output::Output, source::Source, template::Template, unreadable::check_storage};
 use crate::{
     context::Context,
     escapes::Separator,
@@ -268,11 +269,6 @@ fn is_done(source: &Source, output: &dyn Sink, flags: &Flags) -> bool {
     source.has_ended() || flags.count == Some(output.count())
 }
 
-/// Fails if a broker cannot read the next records, which must not look like their end.
-pub(crate) fn check_storage(error: Option<Error>) -> Result {
-    error.map_or(Ok(()), |error| Err(Failure::other(error).hint("`ottla doctor` looks for the cause.")))
-}
-
 /// Flushes, and waits for an event. Returns `None` if the command should end instead.
 async fn wait(
     source: &mut Source,
@@ -282,6 +278,8 @@ async fn wait(
     context: &Context,
 ) -> Result<Option<Result<Event, Error>>> {
     output.flush()?;
+    // Other partitions may keep the command from ever becoming idle.
+    source.warn_of_storage();
     let since = Instant::now();
     if let Ok(event) = tokio::time::timeout(TICK, source.next_event()).await {
         return Ok(Some(event));
@@ -311,6 +309,7 @@ async fn wait(
             let failure = Failure::new(Exit::Unreachable, "the cluster does not send the remaining records");
             return Err(failure.hint("`ottla doctor` looks for the cause, and --timeout allows more time."));
         }
+        source.warn_of_storage();
         output.show_waiting(if source.has_partitions() { "records" } else { "the group" });
         tokio::select! {
             event = source.next_event() => return Ok(Some(event)),

@@ -14,7 +14,11 @@ use std::{
 use ottla_client::{Admin, ShareConsumer, admin::ConfigResource, consumer::ShareRecord};
 use tokio::time::{sleep, timeout};
 
-use super::{Flags, Sink, TICK, check_storage, output::Output};
+use super::{
+    Flags, Sink, TICK,
+    output::Output,
+    unreadable::{StorageWarning, check_storage},
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -38,6 +42,7 @@ struct Worker<'a> {
     /// When their locks began or were last renewed.
     locked_at: Instant,
     may_renew: bool,
+    storage_warning: StorageWarning,
     output: Output<'a>,
     interrupt: Interrupt,
     flags: &'a Flags,
@@ -70,6 +75,7 @@ pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
         unwritten: Vec::new(),
         locked_at: Instant::now(),
         may_renew,
+        storage_warning: StorageWarning::new(),
         output,
         interrupt,
         flags,
@@ -137,7 +143,8 @@ impl Worker<'_> {
 
     /// Waits for a record. Returns `None` if the command should end instead.
     async fn wait(&mut self, check: &impl AsyncFn() -> Result) -> Result<Option<ShareRecord>> {
-        let Self { consumer, output, interrupt, flags, context, .. } = self;
+        let Self { consumer, storage_warning, output, interrupt, flags, context, .. } = self;
+        storage_warning.check(|| consumer.storage_error());
         let (since, mut assigned_at) = (Instant::now(), None);
         if interrupt.has_arrived() {
             return Ok(None);
@@ -169,6 +176,7 @@ impl Worker<'_> {
                     () = interrupt.arrived() => Ok(None),
                 };
             }
+            storage_warning.check(|| consumer.storage_error());
             output.show_waiting(if has_partitions { "records" } else { "the group" });
         }
     }

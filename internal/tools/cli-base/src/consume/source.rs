@@ -16,6 +16,7 @@ use ottla_lean::{SortedMap, SortedSet};
 use super::{
     Flags,
     range::{self, Range},
+    unreadable::StorageWarning,
 };
 use crate::{
     context::Context,
@@ -41,6 +42,7 @@ pub struct Source {
     has_from: bool,
     /// Whether the user has chosen what happens if a position is not in the log.
     has_reset_rule: bool,
+    storage_warning: StorageWarning,
 }
 
 enum Reader {
@@ -99,6 +101,7 @@ impl Source {
             admitted: 0,
             has_from: flags.from.is_some(),
             has_reset_rule: context.property("auto.offset.reset").is_some(),
+            storage_warning: StorageWarning::new(),
         })
     }
 
@@ -119,6 +122,10 @@ impl Source {
 
     pub fn storage_error(&self) -> Option<Error> {
         either!(&self.reader, storage_error())
+    }
+
+    pub fn warn_of_storage(&mut self) {
+        self.storage_warning.check(|| either!(&self.reader, storage_error()));
     }
 
     /// Whether a record lies before `--until`. Finishes its partition if no later record does.

@@ -29,8 +29,9 @@ use self::{
 };
 use crate::{
     consume::{
-        CHECK_INTERVAL, check_storage,
+        CHECK_INTERVAL,
         share::{FIRST_FETCH, RENEWAL_INTERVAL, check_cluster, check_group},
+        unreadable::{StorageWarning, check_storage},
     },
     context::Context,
     failure::{Exit, Failure, Result},
@@ -63,7 +64,7 @@ struct Worker<'a> {
     /// When the worker last had a job, or could not get one.
     idle_since: Instant,
     warned_at: Option<Instant>,
-    warned_of_storage_at: Option<Instant>,
+    storage_warning: StorageWarning,
     has_noted_backoff: bool,
     /// The accepts and rejects, whether or not the broker has confirmed them.
     settled: usize,
@@ -105,7 +106,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         is_paused: false,
         idle_since: Instant::now(),
         warned_at: None,
-        warned_of_storage_at: None,
+        storage_warning: StorageWarning::new(),
         has_noted_backoff: false,
         settled: 0,
         failed: 0,
@@ -226,12 +227,7 @@ impl Worker<'_> {
             self.warned_at = Some(Instant::now());
             terminal::note(&format!("Some jobs may run again: {error}"));
         }
-        if let Some(error) = self.consumer.storage_error()
-            && self.warned_of_storage_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-        {
-            self.warned_of_storage_at = Some(Instant::now());
-            terminal::note(&format!("Still trying: {error}"));
-        }
+        self.storage_warning.check(|| self.consumer.storage_error());
         let obstacle = self.handler.obstacle();
         if self.is_paused != obstacle.is_some() {
             (self.is_paused, self.idle_since) = (obstacle.is_some(), Instant::now());
