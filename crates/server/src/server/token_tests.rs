@@ -8,7 +8,7 @@ use std::{
 };
 
 use ottla_storage::{Clock, SystemClock};
-use ottla_testing_internal::Authority;
+use ottla_testing_internal::{Authority, eventually};
 use serde_json::json;
 
 use super::Server;
@@ -109,4 +109,29 @@ fn http_and_the_registry_accept_the_tokens_of_each_listener() {
     let soon = SystemClock::new().wall().0 as f64 / 1000.0 + 0.5;
     let response = call(&server, &token(&one, "admin", soon), "GET /api/v1/topics/t/records?follow=true", "");
     assert!(["200", "401"].contains(&&response[9..12]), "{response}");
+}
+
+#[test]
+fn missing_keys_do_not_look_like_an_invalid_token() {
+    let (dir, issuer) = (tempfile::tempdir().unwrap(), Issuer::new("new"));
+    let keys = dir.path().join("keys");
+    fs::write(&keys, Issuer::new("old").document()).unwrap();
+    let builder = Server::builder()
+        .data(dir.path().join("data"))
+        .listen("SASL_PLAINTEXT://127.0.0.1:0")
+        .http("127.0.0.1:0")
+        .set("sasl.enabled.mechanisms", "OAUTHBEARER")
+        .set("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", 100)
+        .set(ADDRESS, format!("file://{}", keys.display()));
+    let server = builder.start_blocking().unwrap();
+    let token = issuer.token(&json!({"sub": "ann", "iat": 1, "exp": 1e12}));
+    for (document, status) in [(r#"{"keys": []}"#, "503"), (&issuer.document(), "200")] {
+        fs::write(&keys, document).unwrap();
+        for request in ["GET /api/v1/topics", "GET /registry/subjects"] {
+            assert!(
+                eventually(|| &call(&server, &token, request, "")[9..12] == status),
+                "{request}: {status}"
+            );
+        }
+    }
 }

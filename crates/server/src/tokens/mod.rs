@@ -203,9 +203,13 @@ impl TokenCheck for Tokens {
         checked.inspect_err(|why| tracing::debug!("refused a token: {why}")).ok()
     }
 
+    fn has_keys(&self) -> bool {
+        **self.keys.read() != Keys::default()
+    }
+
     fn refusal(&self, token: &str) -> Option<String> {
         let keys = self.keys.read().clone();
-        if *keys == Keys::default() {
+        if !self.has_keys() {
             return Some("the broker has no keys of the identity provider".into());
         }
         rules::check(token, &keys, &self.rules, self.clock.wall().0).err().map(|why| why.to_string())

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ottla_budget::{Budget, Reservation};
+use hyper::StatusCode;
+use ottla_budget::{Budget, MemoryPlan, Reservation};
 use tokio::{runtime::Handle, time::sleep};
 
 use crate::reply::Error;
@@ -17,6 +18,20 @@ const SHORT_OF_MEMORY: &str = "the broker is short of memory; try again, or rais
 /// Takes memory from the budget, but leaves a quarter to Kafka clients.
 pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
     (bytes <= memory.spare()).then(|| memory.try_reserve(bytes)).flatten().ok_or_else(short_of_memory)
+}
+
+/// Takes the memory of a finished response. It tells the client to try again only if an idle broker has enough.
+pub(crate) fn reserve_response(
+    memory: &Budget,
+    plan: &MemoryPlan,
+    bytes: usize,
+) -> Result<Reservation, Error> {
+    let counted = bytes.saturating_sub(UNCOUNTED_BYTES);
+    if counted > memory.total().saturating_sub(plan.responses_headroom) {
+        let why = "the response needs too much memory; ask for fewer items, or raise memory.budget";
+        return Err(Error::new(StatusCode::INSUFFICIENT_STORAGE, why));
+    }
+    try_reserve(memory, counted)
 }
 
 pub(crate) fn short_of_memory() -> Error {
@@ -36,4 +51,20 @@ pub(crate) fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Erro
         Handle::current().block_on(sleep(MEMORY_PAUSE));
     }
     try_reserve(memory, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_response_that_can_fit_is_worth_another_attempt() {
+        let plan = MemoryPlan::of(32 << 20, false);
+        let memory = Budget::new(plan.responses).with_headroom(plan.responses_headroom);
+        let largest = memory.spare() + UNCOUNTED_BYTES;
+        let refusal = |bytes| reserve_response(&memory, &plan, bytes).err().map(|it| it.status.as_u16());
+        assert_eq!([largest, largest + 1].map(refusal), [None, Some(507)]);
+        let _held = memory.try_reserve(4096);
+        assert_eq!([largest, largest + 1].map(refusal), [Some(503), Some(507)]);
+    }
 }

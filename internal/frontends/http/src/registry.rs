@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     api::complete,
-    memory::{UNCOUNTED_BYTES, try_reserve},
+    memory::reserve_response,
     peer::Peer,
     reply::{Answer, Error, Reply},
     request::Caller,
@@ -61,7 +61,7 @@ pub(crate) async fn answer(services: &Services, caller: &Caller, call: Call) -> 
         complete(Box::pin(async move { Ok((reply.await, place).0) })).await??
     };
     // A client can safely repeat a registration whose answer has found no memory.
-    let held = try_reserve(broker.memory(), reply.len().saturating_sub(UNCOUNTED_BYTES))?;
+    let held = reserve_response(broker.memory(), &broker.settings().memory, reply.len())?;
     Ok(reply.holding(held))
 }
 

@@ -21,7 +21,7 @@ use crate::{
     forward,
     guard::{Access, header},
     login::{self, TokenChecks, User},
-    memory::{UNCOUNTED_BYTES, try_reserve},
+    memory::reserve_response,
     peer::Peer,
     registry,
     reply::{Answer, Error, Reply, holding},
@@ -201,9 +201,9 @@ pub(crate) async fn run(endpoint: &Endpoint, mut request: Request) -> Answer {
         // The client must learn of a change that has happened. So handlers count a long response before they make the change.
         return dispatch(endpoint, request).await;
     }
-    let memory = request.broker().memory().clone();
+    let broker = request.broker().clone();
     let reply = dispatch(endpoint, request).await?;
-    let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
+    let held = reserve_response(broker.memory(), &broker.settings().memory, reply.len())?;
     Ok(reply.holding(held))
 }
 

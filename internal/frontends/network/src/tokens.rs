@@ -15,6 +15,11 @@ pub trait TokenCheck: fmt::Debug + Send + Sync {
     /// The user of a valid token. `None` if the token is invalid.
     fn check(&self, token: &str) -> Option<TokenUser>;
 
+    /// Whether it has keys of the identity provider. Without them, it refuses valid tokens too.
+    fn has_keys(&self) -> bool {
+        true
+    }
+
     /// Why a token is invalid. The text contains nothing of the token.
     fn refusal(&self, _token: &str) -> Option<String> {
         None

@@ -217,6 +217,9 @@ async fn check_token(
     if let Some(user) = check() {
         return Ok(user);
     }
+    if !checks.iter().any(|it| it.has_keys()) {
+        return Err(Error::unavailable("the broker has no keys of the identity provider; try again"));
+    }
     let attempt = begin_attempt(services, peer).await;
     let mut reasons = Vec::from_iter(checks.iter().filter_map(|it| it.refusal(token)));
     reasons.dedup();
