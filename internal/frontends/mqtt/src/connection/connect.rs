@@ -323,7 +323,13 @@ fn admit(
     // Otherwise, anybody could fill the memory with sessions for days.
     let may_stay = server.has_any_permission(&identity) || {
         let sessions = &server.hub.borrow().sessions;
-        sessions.find(&key).is_some_and(|id| sessions[id].is_persistent())
+        let stored = sessions.find(&key).map(|id| &sessions[id]).filter(|it| it.is_persistent());
+        // A connected session skips the messages that it may not read, and a repair can deny everything for a while.
+        if !clean_start && stored.is_some_and(|it| !it.subscriptions.is_empty()) {
+            let why = "the user has no permission for any topic; its session keeps its messages";
+            return Err(Ending::Refused(Reason::NOT_AUTHORIZED, why.into()));
+        }
+        stored.is_some()
     };
     let expiry = if may_stay { asked.min(server.expiry_max) } else { 0 };
     let told = [

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ottla_engine::{
     UserChange,
-    rules::{Acl, Credential, ITERATIONS_MIN, Mechanism, Operation, Pattern, Permission, ResourceKind},
+    rules::{
+        Acl, AclFilter, Credential, ITERATIONS_MIN, Mechanism, Operation, Pattern, Permission, ResourceKind,
+    },
 };
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_network::Tls;
@@ -202,6 +204,27 @@ fn a_user_without_any_permission_leaves_no_session() {
     assert_eq!([has_session(), has_session()], [false, false]);
     add(&broker, Permission::Allow, "alice", Operation::Write, "mqtt:devices/");
     assert_eq!([has_session(), has_session()], [false, true]);
+}
+
+#[test]
+fn a_session_keeps_its_backlog_while_everything_is_denied() {
+    let broker = start_with_users();
+    let address = broker.mqtt_address();
+    add(&broker, Permission::Allow, "alice", Operation::Read, "mqtt");
+    let mut alice = Client::connect(address, &hello("alice"));
+    alice.subscribe("a", 1);
+    alice.disconnect();
+    Client::connect(address, &hello("admin")).publish(&Message::new("a", "waiting", 1));
+
+    add(&broker, Permission::Deny, "*", Operation::All, "*");
+    let codes = [4, 5].map(|version| Client::dial(address, &Hello { version, ..hello("alice") }).code());
+    assert_eq!(codes, [5, 0x87]);
+
+    let denials = AclFilter { permission: Some(Permission::Deny), ..AclFilter::default() };
+    block_on(broker.broker().controller().remove_acls(vec![denials])).unwrap();
+    let (mut alice, has_session) = Client::resume(address, &hello("alice"));
+    assert!(has_session);
+    alice.expect(&["waiting"]);
 }
 
 #[test]
