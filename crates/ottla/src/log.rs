@@ -36,8 +36,10 @@ pub fn start() -> Arc<dyn LogLevels> {
     // Use colours only on a terminal. Files and journals get plain text.
     let output =
         fmt::layer().with_ansi(io::stderr().is_terminal()).with_writer(LogWriter(Priority::Ordinary));
-    // This library logs each retry. The cluster reports a failing bucket once.
-    let without_retries = filter_fn(|event| event.target() != "object_store::client::retry");
+    // This library logs each retry. The broker reports a failing bucket once.
+    let without_retries = filter_fn(|event| {
+        !matches!(event.target(), "object_store::client::retry" | "object_store::client::get")
+    });
     tracing_subscriber::registry().with(filter).with(without_retries).with(output).init();
     panic::set_hook(Box::new(log_panic));
     for fault in faults {

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::{
     calls::{connect, folder, simulated},
-    harness::{Machine, pass_seconds},
+    harness::{Machine, batch, pass_seconds},
 };
 
 macro_rules! assert_refused {
@@ -256,6 +256,28 @@ fn a_snapshot_does_not_continue_after_later_cuts() {
         store.close();
         fs::write(path, snapshot).unwrap();
         assert_refused!(claims::check(&*machine.disk, machine.path(), &machine.bucket()), Behind);
+    });
+}
+
+#[test]
+fn a_broker_that_loses_its_bucket_to_a_clone_says_so_and_keeps_its_records() {
+    simulate(1, |seed| {
+        let mut machine = Machine::new(seed);
+        machine.copy.interval = Duration::from_secs(5);
+        let (store, clone) = (machine.open(), Directory::new());
+        let log = store.create(1);
+        store.cut();
+        clone.set_note(&fs::read(machine.path().join(BUCKET_FILE)).unwrap());
+        // In a clone of a whole disk, the inode matches already.
+        claims::keep(&*clone.environment.disk, clone.path()).unwrap();
+        clone.start(&machine.bucket()).unwrap();
+        store.append(log, "a");
+        pass_seconds(6);
+        assert!(machine.faults.lock()[0].contains("a clone of this disk"));
+        assert!(store.try_append(log, batch(machine.clock.wall(), None, "b")).is_err());
+        store.close();
+        assert!(!claims::leave(&*machine.disk, machine.path(), false).unwrap());
+        assert_eq!(machine.open_without_bucket().values(log), ["a"]);
     });
 }
 

@@ -54,6 +54,25 @@ fn the_broker_replaces_missing_objects_within_a_day() {
 }
 
 #[test]
+fn an_idle_broker_replaces_its_newest_head_within_60_intervals() {
+    simulate(1, |seed| {
+        for folder in ["nothing", "cuts", "bases"] {
+            let mut machine = Machine::new(seed);
+            machine.copy.interval = Duration::from_millis(200);
+            let (store, log) = fill(&machine);
+            if folder == "bases" {
+                store.base();
+            }
+            pass_seconds(2);
+            delete(&machine, folder);
+            pass_seconds(14);
+            assert_eq!(store.cases(CODE).len(), usize::from(folder != "nothing"), "{folder}");
+            assert!(machine.restore(Target::Newest).unwrap().values(log) == store.values(log), "{folder}");
+        }
+    });
+}
+
+#[test]
 fn a_start_finds_missing_objects_beyond_the_first_page() {
     simulate(1, |seed| {
         let machine = Machine::new(seed);

@@ -21,8 +21,9 @@ pub enum ClaimError {
     )]
     InUse { url: String },
     #[error(
-        "another broker has taken over {url}. This data directory is intact, and may have records that the other \
-         broker lacks. {KEEP_BUCKETS_DATA}. {KEEP_OWN_DATA}"
+        "another broker has taken over {url}, with --restore or from a clone of this disk. This data directory is intact, \
+         and may have records that the other broker lacks. If that broker is only a test, stop it now, because it can delete \
+         the copy and the tiered records. {KEEP_BUCKETS_DATA}. {KEEP_OWN_DATA}"
     )]
     Replaced { url: String },
     #[error(

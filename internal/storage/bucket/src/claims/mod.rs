@@ -86,6 +86,7 @@ pub struct Claim {
 impl Claim {
     /// Takes the number after the directory's last claim. The caller holds the directory's lock, and may repeat a failed call.
     pub fn take(environment: &Environment, dir: &Path, bucket: &Bucket) -> Result<Self, ClaimError> {
+        // This repeats `check`, which may have met an outage. The original of a clone may also have cut during the recovery.
         let note = compare(Note::read(&*environment.disk, dir)?, dir, bucket)?;
         Self::create(environment, dir, bucket, note.claim + 1, note)
     }

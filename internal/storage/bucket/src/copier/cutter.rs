@@ -28,6 +28,8 @@ use crate::{
 
 /// The longest pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// An idle broker looks for its newest head once in this many intervals. Each look costs a request.
+const INTERVALS_PER_LOOK: u64 = 60;
 /// The subject of the holes in cuts. The next base has them in its files.
 const RECENT_RECORDS: &str = "recent records";
 
@@ -35,6 +37,8 @@ struct Cutter<'a> {
     shared: &'a Shared,
     parts: PartNumbers,
     unconfirmed: Option<Head>,
+    /// The key of the last confirmed head, and the idle intervals since then.
+    newest: Option<(String, u64)>,
 }
 
 /// A cut whose parts are stored.
@@ -49,7 +53,7 @@ struct Head {
 }
 
 pub(super) fn run(shared: &Shared, (environment, dir): &(Environment, PathBuf)) {
-    let mut cutter = Cutter { shared, parts: PartNumbers::default(), unconfirmed: None };
+    let mut cutter = Cutter { shared, parts: PartNumbers::default(), unconfirmed: None, newest: None };
     let has_work =
         |it: &mut CopierState| it.cuts.is_pending() || matches!(it.handover, Handover::Offered(..));
     let mut pause = Duration::ZERO;
@@ -106,6 +110,7 @@ impl Cutter<'_> {
         let now = shared.now();
         if !shared.capture.has_changes() {
             claim.watch()?;
+            self.watch_newest_head()?;
             shared.set_complete_at(now);
             return Ok(());
         }
@@ -124,6 +129,16 @@ impl Cutter<'_> {
             head => self.unconfirmed = Some(head?),
         }
         self.store_head(claim)
+    }
+
+    /// No object refers to the newest head, so a restore cannot notice its loss.
+    fn watch_newest_head(&mut self) -> Result<(), CopyError> {
+        let Some((key, intervals)) = &mut self.newest else { return Ok(()) };
+        *intervals += 1;
+        if intervals.is_multiple_of(INTERVALS_PER_LOOK) && !self.shared.bucket.exists(key)? {
+            self.shared.state.lock().is_survey_wanted = true;
+        }
+        Ok(())
     }
 
     fn waits_for_base(&self) -> bool {
@@ -185,8 +200,10 @@ impl Cutter<'_> {
         let shared = self.shared;
         if let Some(Head { cut, base, bytes, .. }) = &self.unconfirmed {
             claim.note_cut(cut.id.number)?;
-            shared.bucket.write(&base.as_ref().map_or_else(|| cut.key(), Base::key), bytes.clone())?;
+            let key = base.as_ref().map_or_else(|| cut.key(), Base::key);
+            shared.bucket.write(&key, bytes.clone())?;
             claim.confirm()?;
+            self.newest = Some((key, 0));
         }
         let Some(Head { cut, base, cut_bytes, moment, hole, .. }) = self.unconfirmed.take() else {
             return Ok(());

@@ -102,6 +102,8 @@ pub(super) struct CopierState {
     pub(super) is_reachable: bool,
     /// Whether the bucket has lost objects that the next base replaces.
     pub(super) lacks_objects: bool,
+    /// Whether the cutter has missed its newest head since the last survey began.
+    pub(super) is_survey_wanted: bool,
     pub(super) do_cuts_fail: bool,
     pub(super) do_bases_fail: bool,
     pub(super) cuts: Requests,

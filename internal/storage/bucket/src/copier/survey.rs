@@ -1,8 +1,9 @@
-//! Compares the keys in the bucket with those that the copy needs: at each start, and then daily. It reads no objects.
+//! Compares the keys in the bucket with those that the copy needs: at each start, daily, and when the newest head is
+//! missing. It reads no objects.
 //!
 //! It runs only between bases, so the catalog gains no object during a step.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use ottla_storage::conditions::Case;
 use ottla_storage_local::catalog::{ObjectId, base_number};
@@ -37,6 +38,9 @@ impl<'a> Survey<'a> {
 
     pub(super) fn step(&mut self) {
         let now = self.shared.now();
+        if mem::take(&mut self.shared.state.lock().is_survey_wanted) {
+            (self.compared_until, self.paused_until) = (BEFORE_ALL, now);
+        }
         if now < self.paused_until || !matches!(self.shared.state.lock().handover, Handover::None) {
             return;
         }
