@@ -37,7 +37,7 @@ pub(crate) static DISK_HANGS: Cause = Cause {
     code: "disk-hangs",
     severity: Severity::Problem,
     what: "The disk does not answer.",
-    why: "Producers wait for it, and time out.",
+    why: "Producers and offset commits wait for it, and time out.",
     fix: "Look for a failing or overloaded disk, a frozen file system or an unreachable file server. The kernel's log \
           may name it:",
     command: Command::local("dmesg"),

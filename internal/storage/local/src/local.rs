@@ -238,6 +238,7 @@ impl LocalStorage {
             dir,
             options.wal_file_bytes,
         );
+        state.count_writes_in(disk.pending_writes().clone());
         let environment = Environment { disk: Arc::new(disk.clone()), faults: handler, ..environment };
         let (catalog, failure) =
             (Catalog::of(state.clone()), |error| RecoveryError::Io { path: dir.into(), error });

@@ -12,8 +12,8 @@ use crate::causes::DISK_HANGS;
 
 /// Producers usually time out after 30 s, and the condition must show before that.
 const WRITE_HANGS_AFTER: Duration = Duration::from_secs(10);
-/// A slow disk can need many seconds for the sync of a checkpoint.
-const SYNC_HANGS_AFTER: Duration = Duration::from_secs(60);
+/// The sync of a whole file system also writes the data of other programs, and producers rarely wait for it.
+const SYNC_FS_HANGS_AFTER: Duration = Duration::from_secs(30);
 
 /// The writes and syncs that have not returned. Each thread has at most one.
 pub(crate) struct PendingWrites {
@@ -38,12 +38,13 @@ impl PendingWrites {
         Self { clock, calls: Mutex::default() }
     }
 
+    /// The sync of a file or a directory counts as a write.
     pub(crate) fn begin_write(&self) -> PendingWrite<'_> {
         self.begin(WRITE_HANGS_AFTER)
     }
 
-    pub(crate) fn begin_sync(&self) -> PendingWrite<'_> {
-        self.begin(SYNC_HANGS_AFTER)
+    pub(crate) fn begin_sync_fs(&self) -> PendingWrite<'_> {
+        self.begin(SYNC_FS_HANGS_AFTER)
     }
 
     fn begin(&self, hangs_after: Duration) -> PendingWrite<'_> {

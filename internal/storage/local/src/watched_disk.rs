@@ -46,7 +46,7 @@ pub(crate) struct WatchedDisk {
 }
 
 struct Watch {
-    pending: PendingWrites,
+    pending: Arc<PendingWrites>,
     space: Arc<Space>,
     /// The state database, and its identity at the start. The broker keeps this file open, and never replaces it.
     state: (PathBuf, Option<FileId>),
@@ -88,13 +88,13 @@ impl WatchedDisk {
         let state = root.join(STATE_FILE);
         let id = file_id(&state).ok().flatten();
         let (state, place_due) = ((state, id), Mutex::default());
-        let pending = PendingWrites::new(clock.clone());
+        let pending = Arc::new(PendingWrites::new(clock.clone()));
         let watch =
             Watch { pending, space, state, clock, place_due, logs, wal, wal_file_bytes, starter, started };
         Self { inner, watch: Arc::new(watch) }
     }
 
-    pub(crate) fn pending_writes(&self) -> &PendingWrites {
+    pub(crate) fn pending_writes(&self) -> &Arc<PendingWrites> {
         &self.watch.pending
     }
 
@@ -242,12 +242,12 @@ impl Disk for WatchedDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin_sync();
+        let _pending = self.watch.pending.begin_write();
         self.inner.sync_dir(path)
     }
 
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {
-        let _pending = self.watch.pending.begin_sync();
+        let _pending = self.watch.pending.begin_sync_fs();
         self.inner.sync_fs(path)
     }
 
@@ -298,17 +298,17 @@ impl DiskFile for WatchedFile {
     }
 
     fn sync(&self) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin_sync();
+        let _pending = self.watch.pending.begin_write();
         self.inner.sync()
     }
 
     fn start_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin_sync();
+        let _pending = self.watch.pending.begin_write();
         self.inner.start_writeback(at, len)
     }
 
     fn wait_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin_sync();
+        let _pending = self.watch.pending.begin_write();
         self.inner.wait_writeback(at, len)
     }
 
@@ -360,6 +360,48 @@ mod tests {
         let disk =
             WatchedDisk::new(inner, space.clone(), Arc::new(ManualClock::at(0)), dir.path(), WAL_FILE_BYTES);
         Data { dir, failing, space, disk }
+    }
+
+    /// Its sync takes ten seconds, and then expects the condition.
+    #[derive(Debug)]
+    struct SlowFile(Arc<ManualClock>, WatchedDisk);
+
+    impl DiskFile for SlowFile {
+        fn sync(&self) -> Result<(), SyncError> {
+            let conditions = Conditions::new(self.0.clone());
+            self.0.advance(Duration::from_secs(10));
+            self.1.pending_writes().measure(&conditions);
+            assert_eq!(conditions.cases("disk-hangs").len(), 1);
+            Ok(())
+        }
+
+        fn read_at(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
+            Ok(0)
+        }
+
+        fn read_at_nowait(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
+            Ok(0)
+        }
+
+        fn start_reading(&self, _: u64, _: u64) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn len(&self) -> io::Result<u64> {
+            Ok(0)
+        }
+
+        fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+            None
+        }
+    }
+
+    #[test]
+    fn a_sync_hangs_after_ten_seconds() {
+        let (Data { dir, failing, space, .. }, clock) = (data(false), Arc::new(ManualClock::at(0)));
+        let disk = WatchedDisk::new(Arc::new(failing), space, clock.clone(), dir.path(), WAL_FILE_BYTES);
+        let inner = Arc::new(SlowFile(clock, disk.clone()));
+        WatchedFile { inner, role: Role::Segment, watch: disk.watch }.sync().unwrap();
     }
 
     /// Before the start is over, the keeper and the flusher must not use the space that the start needs.

@@ -58,3 +58,24 @@ impl LargeBatches {
         bytes.get(part.start - from..end - from).filter(|_| is_intact).map(Bytes::copy_from_slice)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_header_and_a_damaged_chunk_need_the_whole_batch() {
+        let mut batch = Vec::from_iter((0..200_000).map(|at| (at % 251) as u8));
+        let id = BatchId { log: LogId(1), base: Offset(0), crc: 0, len: batch.len() };
+        let batches = LargeBatches::default();
+        batches.remember(id, &batch);
+        batch[100_000] ^= 1;
+        let read = |id, part| {
+            batches.read_part(id, part, &|buf, at| io::Read::read(&mut &batch[at as usize..], buf))
+        };
+        assert!(read(id, 61..65_597).unwrap() == batch[61..65_597]);
+        assert!(read(id, 140_000..usize::MAX).unwrap() == batch[140_000..]);
+        assert!(read(id, 60..100).is_none() && read(id, 61..65_598).is_none());
+        assert!(read(BatchId { crc: 1, ..id }, 61..100).is_none());
+    }
+}

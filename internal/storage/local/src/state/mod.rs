@@ -71,10 +71,11 @@ use self::{
     pages::{CommittedPages, PageScrubber, PageVersions},
     reader::run_reader,
     repeats::Repeats,
-    writer::{Job, MakeSpace, Work, Writer, run_checkpointer},
+    writer::{Job, MakeSpace, SharedPendingWrites, Work, Writer, run_checkpointer},
 };
 use crate::{
     faults::{FaultHandler, Faults},
+    pending_writes::PendingWrites,
     space::{Purpose, Space},
     system::mapped_pages::{AwaitSpace, guard_mapped_pages},
     uncached_file::Pace,
@@ -87,6 +88,7 @@ pub struct StateDb {
     /// `None` once it is closed.
     threads: Mutex<Option<Threads>>,
     faults: Faults,
+    pending: SharedPendingWrites,
     repeats: Arc<Repeats>,
     /// `None` if the pages have no seals yet.
     scrubber: Option<PageScrubber>,
@@ -176,7 +178,16 @@ impl StateDb {
         let (jobs, queue) = mpsc::channel();
         let (reads, read_queue) = mpsc::channel();
         let (checkpointer, signals) = mpsc::channel();
-        let writer = Writer { file, jobs: queue, checkpointer, faults: faults.clone(), make_space, space };
+        let pending = SharedPendingWrites::default();
+        let writer = Writer {
+            file,
+            jobs: queue,
+            checkpointer,
+            faults: faults.clone(),
+            make_space,
+            space,
+            pending: pending.clone(),
+        };
         let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
             let await_space = await_space.clone();
             // If the thread ends, its queue drops the waiting requests, which answers them.
@@ -191,7 +202,16 @@ impl StateDb {
         let reader = spawn("state-reader", Box::new(move || run_reader(third, &read_queue, &beside)))?;
         let threads = Mutex::new(Some(Threads { reader, writing: [writer, checkpointer] }));
         let queues = Mutex::new(Some(Queues { writer: jobs, reader: reads }));
-        Ok(Self { queues, threads, faults, repeats: Arc::default(), scrubber, versions, why_no_checksums })
+        Ok(Self {
+            queues,
+            threads,
+            faults,
+            pending,
+            repeats: Arc::default(),
+            scrubber,
+            versions,
+            why_no_checksums,
+        })
     }
 
     /// Keeps the times of [repeated commits](repeats) in memory. A broker must call this before its first request, because its
@@ -206,6 +226,11 @@ impl StateDb {
             Ok(())
         }));
         self
+    }
+
+    /// Makes a hanging commit visible. SQLite does not write through the watched disk.
+    pub(crate) fn count_writes_in(&self, pending: Arc<PendingWrites>) {
+        self.pending.get_or_init(|| pending);
     }
 
     /// The damage that requests and the scrubber have found.

@@ -7,7 +7,7 @@
 //! the cost of a request. Requests are answered only after the commit has returned.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     mpsc::{Receiver, RecvTimeoutError, Sender},
 };
 
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use super::{error::RequestError, mark::CommitMark, open::WritableDb};
 use crate::{
     faults::Faults,
+    pending_writes::PendingWrites,
     space::{Purpose, Space},
     watermark::SYNC_DELAY,
 };
@@ -35,6 +36,9 @@ const FULL_DISK_FRAMES: i64 = 32;
 
 /// Frees space on a full disk for this purpose. Returns `false` if there is none left.
 pub(crate) type MakeSpace = Arc<dyn Fn(Purpose) -> bool + Send + Sync>;
+
+/// Empty until the storage watches its disk.
+pub(super) type SharedPendingWrites = Arc<OnceLock<Arc<PendingWrites>>>;
 
 /// A request in the queue of the writer or the reader.
 pub(super) struct Job {
@@ -79,6 +83,7 @@ pub(super) struct Writer {
     pub(super) faults: Faults,
     pub(super) make_space: MakeSpace,
     pub(super) space: Option<Arc<Space>>,
+    pub(super) pending: SharedPendingWrites,
 }
 
 impl Writer {
@@ -88,7 +93,7 @@ impl Writer {
             let mut batch = vec![first];
             batch.extend(self.jobs.try_iter().take(BATCH - 1));
             let before = self.file.ledger.as_ref().map(|ledger| ledger.lock().commits());
-            let done = self.do_batch(&mut batch);
+            let done = self.watched(|| self.do_batch(&mut batch));
             if let Some(mut ledger) = self.file.ledger.as_ref().map(|ledger| ledger.lock())
                 && Some(ledger.commits()) > before
                 && batch.iter().any(|job| !job.is_quiet)
@@ -106,6 +111,11 @@ impl Writer {
             self.checkpoint_if_due();
         }
         close(self.file.db, &self.faults);
+    }
+
+    fn watched<T>(&self, write: impl FnOnce() -> T) -> T {
+        let _pending = self.pending.get().map(|it| it.begin_write());
+        write()
     }
 
     /// Executes these requests and those that arrive meanwhile, in one transaction if possible. An error
@@ -214,7 +224,7 @@ impl Writer {
         let urgent = if is_full { FULL_DISK_FRAMES } else { URGENT_FRAMES };
         let done = frames(&self.file.db, "PRAGMA wal_checkpoint(NOOP)").and_then(|(written, copied)| {
             if written >= urgent && copied < written {
-                checkpoint(&self.file.db)?;
+                self.watched(|| checkpoint(&self.file.db))?;
             } else if written - copied >= CHECKPOINT_FRAMES {
                 // The checkpointer ends after the writer, so it still receives this.
                 let _ = self.checkpointer.send(());

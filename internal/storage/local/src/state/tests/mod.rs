@@ -25,7 +25,9 @@ use std::{
 use ottla_conformance as conformance;
 use ottla_lean::{SortedSet, task::spawn};
 use ottla_records::{LogId, ProducerId, TopicId};
-use ottla_storage::{CreateTopicError, NewTopic, TopicState, TopicStore};
+use ottla_storage::{
+    CreateTopicError, ManualClock, NewTopic, TopicState, TopicStore, conditions::Conditions,
+};
 use rusqlite::types::ToSql;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -420,6 +422,23 @@ fn on_a_full_disk_there_is_space_for_what_deletes() {
     assert!(run(db.delete(grow(3))).unwrap().is_some());
     let names: Vec<_> = run(db.load()).unwrap().into_iter().map(|row| row.name).collect();
     assert_eq!(names, ["topic-3"]);
+    db.close();
+}
+
+#[test]
+fn a_commit_hangs_after_ten_seconds() {
+    let (fixture, clock) = (Fixture::new(), Arc::new(ManualClock::at(0)));
+    let (db, pending) = (fixture.open(), Arc::new(PendingWrites::new(clock.clone())));
+    db.count_writes_in(pending.clone());
+    let cases_after = move |seconds| {
+        let conditions = Conditions::new(clock.clone());
+        clock.advance(std::time::Duration::from_secs(seconds));
+        pending.measure(&conditions);
+        conditions.cases("disk-hangs").len()
+    };
+    let during = cases_after.clone();
+    assert_eq!(run(db.request(move |_| Ok([9, 1].map(&during)))).unwrap(), [0, 1]);
+    assert_eq!(cases_after(10), 0);
     db.close();
 }
 
