@@ -9,7 +9,7 @@ use super::{Results, table::table};
 use crate::{options::Options, rows};
 
 const HEADING: &str = "\n## Newer measurements\n";
-const INTRODUCTION: &str = "\nThese rows were measured by themselves. Each names its day and its binary. The summary, the requirements and the plots above\n\
+const INTRODUCTION: &str = "\nThese rows were measured by themselves. Each names its day and its binary. The sections from *Other losses* to *Rows*\n\
     do not include them.\n";
 const SECTION: &str = "\n### ";
 

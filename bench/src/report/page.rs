@@ -18,12 +18,25 @@ use crate::{
     runner,
 };
 
-/// Replaces the page in the output directory if all rows have all their runs. Otherwise, it adds to the page.
+const SUMMARY: &str = "## Summary\n\n";
+
+/// Replaces the page in the output directory if all rows have all their runs. Otherwise, it adds to the page,
+/// and replaces the summary if its rows are complete.
 pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Result<()> {
     let (path, all) = (options.output.join("RESULTS.md"), Vec::from_iter(&rows::ALL));
     let is_complete = missing(results, &all, options.passes).is_empty();
     let text = match fs::read_to_string(&path) {
-        Ok(page) if !is_complete => newer::add_rows(page, results, machine, options),
+        Ok(page) if !is_complete => {
+            let mut page = newer::add_rows(page, results, machine, options);
+            let steps = runner::plan(&summary::main_rows(), &summary::COLUMNS, options.passes);
+            if options.disk_limit.is_none()
+                && !results.any_failed()
+                && steps.iter().all(|step| results.has(step))
+            {
+                page = with_summary(&page, &summary_section(results, &options.output)?);
+            }
+            page
+        }
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             return Err(error).doing(format_args!("read {}", path.display()));
         }
@@ -42,21 +55,17 @@ fn whole_page(
     options: &Options,
 ) -> Result<String> {
     let dir = &options.output;
-    fs::create_dir_all(dir.join("plots")).doing(format_args!("create {}/plots", dir.display()))?;
-    let overview = image(dir, "summary", "Ottla against Kafka in the main rows", plots::summary(results))?;
     let throughput = image(dir, "throughput", "Throughput of producing", plots::throughput(results))?;
     let latency = image(dir, "latency", "Latency at a fixed load", plots::latency(results))?;
     let mut text = format!(
         "# Results\n\n\
-         `ottla-bench --write-results` wrote this page. All figures from *Summary* to *Rows* are of the binary in *Setup*, and\n\
+         `ottla-bench --write-results` wrote this page. All figures from *Other losses* to *Rows* are of the binary in *Setup*, and\n\
          were measured {days}. [README.md](README.md) describes the rows and the method.\n\
          [ANALYSIS.md](ANALYSIS.md) explains the figures that miss their requirements.\n\n\
          {missing}\
-         ## Summary\n\n\
-         Ottla acknowledges a record when it is on the disk. Apache Kafka with its defaults does so earlier. *Kafka with flush* has\n\
-         `log.flush.interval.messages=1`, and is as durable as Ottla. The table has the main rows, and every other row in whose main\n\
-         figure Ottla loses.\n\n\
-         {overview}{summary}\n\
+         {SUMMARY}{summary}\n\
+         ## Other losses\n\n\
+         Ottla loses in the main figure of these other rows.\n\n{losses}\n\
          ## Setup\n\n{setup}\n\
          ## Requirements\n\n{verdicts}\n\
          ## Ceilings\n\n\
@@ -73,7 +82,8 @@ fn whole_page(
          {throughput}{latency}{tables}",
         days = results.days(all),
         missing = missing(results, all, options.passes),
-        summary = summary::table(results),
+        summary = summary_section(results, dir)?,
+        losses = summary::table(results, &summary::losses(results)),
         setup = setup(results, machine, options),
         verdicts = summary::verdicts(results),
         ceilings = threads::ceilings(results),
@@ -86,6 +96,24 @@ fn whole_page(
     Ok(text)
 }
 
+/// Replaces the plot of the summary, and returns the text below its heading.
+fn summary_section(results: &Results, dir: &Path) -> Result<String> {
+    Ok(format!(
+        "Ottla acknowledges a record when it is on the disk. Apache Kafka with its defaults does so earlier. *Kafka with flush* has\n\
+         `log.flush.interval.messages=1`, and is as durable as Ottla. These figures are from one run {}.\n\
+         A broker has no latency at a rate that it could not keep up with.\n\n{}{}",
+        results.days(&summary::main_rows()),
+        image(dir, "summary", "Ottla against Kafka in the main rows", plots::summary(results))?,
+        summary::table(results, &summary::headlines(results)),
+    ))
+}
+
+fn with_summary(page: &str, summary: &str) -> String {
+    let (before, rest) = page.split_once(SUMMARY).unwrap_or((page, ""));
+    let after = rest.find("\n## ").map_or("", |start| &rest[start..]);
+    format!("{before}{SUMMARY}{summary}{after}")
+}
+
 /// Writes a plot, and returns its paragraph. Without a plot, it removes that of an earlier page.
 fn image(dir: &Path, name: &str, description: &str, svg: Option<String>) -> Result<String> {
     let path = dir.join(format!("plots/{name}.svg"));
@@ -93,6 +121,7 @@ fn image(dir: &Path, name: &str, description: &str, svg: Option<String>) -> Resu
         let _ = fs::remove_file(path);
         return Ok(String::new());
     };
+    fs::create_dir_all(dir.join("plots")).doing(format_args!("create {}/plots", dir.display()))?;
     fs::write(&path, svg).doing(format_args!("write {}", path.display()))?;
     Ok(format!("![{description}](plots/{name}.svg)\n\n"))
 }
@@ -131,4 +160,15 @@ fn setup(results: &Results, machine: &Machine, options: &Options) -> String {
 
 fn names(filter: impl Fn(&Row) -> bool) -> String {
     Vec::from_iter(rows::ALL.iter().filter(|row| filter(row)).map(|row| row.name)).join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_summary_leaves_the_other_sections() {
+        let page = "# Results\n\n## Summary\n\nold\n\n## Setup\n\nmachine\n\n## Rows\n";
+        assert_eq!(with_summary(page, "new\n"), page.replace("old", "new"));
+    }
 }

@@ -61,7 +61,7 @@ pub fn throughput(results: &Results) -> Option<String> {
     let (mut groups, mut kinds) = (Vec::new(), Vec::new());
     for (row, what) in [
         ("sustained", "16 KiB, sustained"),
-        ("sustained-wide", "the same, 256 partitions"),
+        ("sustained-wide", "16 KiB, 256 partitions"),
         ("burst", "16 KiB, burst"),
         ("sustained-large", "1 MB, sustained"),
         ("burst-large", "1 MB, burst"),

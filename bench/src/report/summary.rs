@@ -1,4 +1,4 @@
-//! The main figures for the project's README, and the list of missed requirements.
+//! The main figures for the project's README, the other rows that Ottla loses, and the missed requirements.
 
 use ottla_bench_harness::broker::Kind;
 
@@ -8,35 +8,35 @@ use super::{
     numbers::{digits, with_unit},
     table::{cell, markdown},
 };
-use crate::rows;
+use crate::rows::{self, Row};
 
 /// The brokers in the summary.
-const COLUMNS: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
-/// The row, the figure and the description of the figures that the summary always has.
-const ALWAYS: [(&str, &str, &str); 11] = [
-    ("sustained", "mb_per_s", "batches of 16 KiB, sustained"),
-    ("sustained-wide", "mb_per_s", "the same to 256 partitions"),
+pub const COLUMNS: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
+/// The row, the figure and the description of each figure of the summary.
+const MAIN: [(&str, &str, &str); 8] = [
+    ("sustained", "mb_per_s", "produce, 16 KiB batches"),
+    ("followed", "mb_per_s", "produce with consumers, 16 KiB batches"),
+    ("small-batches", "requests_per_s", "produce, 100-byte requests"),
+    ("latency", "10000.p50_ms", "p50 produce latency at 10,000 requests/s"),
+    ("latency", "10000.p99_ms", "p99 produce latency at 10,000 requests/s"),
+    ("transactions", "requests_per_s", "transactions, 16 producers"),
+    ("start", "empty.first_ack_ms", "startup, until the first record"),
+    ("idle", "idle_resident_mib", "memory when idle"),
+];
+/// The main figures of the other rows that measure Kafka. The page lists those in which Ottla loses.
+const IF_LOST: [(&str, &str, &str); 35] = [
+    ("sustained-wide", "mb_per_s", "produce, 16 KiB batches, 256 partitions"),
     ("sustained-large", "mb_per_s", "batches of 1 MB, sustained"),
-    ("small-batches", "requests_per_s", "requests of 100 B"),
     ("one-in-flight", "16k.p50_ms", "one request of 16 KiB at a time, p50"),
     ("java-producer", "mb_per_s", "Java's producer"),
     ("java-consumer", "mb_per_s", "Java's consumer"),
     ("hot-fetch", "4.mb_per_s", "fetches from memory"),
-    ("transactions", "requests_per_s", "transactions"),
-    ("start", "empty.first_ack_ms", "start, until the first record"),
-    ("idle", "idle_resident_mib", "memory when idle"),
-];
-/// The main figures of the other rows that measure Kafka. The summary has those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 32] = [
     ("burst", "mb_per_s", "batches of 16 KiB, in a burst"),
     ("burst-large", "mb_per_s", "batches of 1 MB, in a burst"),
     ("one-in-flight", "100b.p50_ms", "one request of 100 B at a time, p50"),
     ("not-durable", "p50_ms", "one request without durability, p50"),
     ("steady", "p99_ms", "p99 at 5,000 batches of 1 KiB a second"),
     ("steady-wide", "p99_ms", "p99 at 3,000 batches of 16 KiB a second"),
-    ("followed", "mb_per_s", "batches of 16 KiB, with consumers"),
-    ("latency", "10000.p50_ms", "p50 at 10,000 requests a second"),
-    ("latency", "10000.p99_ms", "p99 at 10,000 requests a second"),
     ("delivery", "delivered_p50_ms", "from producer to consumer, p50"),
     ("cold-fetch", "mb_per_s", "fetches from the disk"),
     ("catch-up", "busy.p99_ms", "p99 while a consumer catches up"),
@@ -71,6 +71,10 @@ pub struct Headline {
 }
 
 impl Headline {
+    fn new((row, figure, what): (&'static str, &'static str, &'static str)) -> Headline {
+        Headline { row, figure, what }
+    }
+
     /// How many times better Ottla is than another broker. Below 1, Ottla loses.
     pub fn advantage(&self, results: &Results, over: Kind) -> Option<f64> {
         let median = |kind| results.median(self.row, kind, self.figure);
@@ -81,7 +85,16 @@ impl Headline {
 
 /// The figures of the summary that were measured.
 pub fn headlines(results: &Results) -> Vec<Headline> {
-    let headline = |(row, figure, what)| Headline { row, figure, what };
+    MAIN.map(Headline::new).into_iter().filter(|it| !results.kinds(it.row).is_empty()).collect()
+}
+
+/// The rows that the summary needs.
+pub fn main_rows() -> Vec<&'static Row> {
+    rows::ALL.iter().filter(|row| MAIN.iter().any(|(name, ..)| *name == row.name)).collect()
+}
+
+/// The figures outside the summary in which Ottla loses.
+pub fn losses(results: &Results) -> Vec<Headline> {
     let is_lost = |headline: &Headline| {
         // An overloaded broker has no figure.
         let has = |kind| results.median(headline.row, kind, headline.figure).is_some();
@@ -90,14 +103,13 @@ pub fn headlines(results: &Results) -> Vec<Headline> {
             |kind| headline.advantage(results, kind).map_or(overloaded && has(kind), |it| it < 1.0);
         loses_to(Kind::Kafka) || loses_to(Kind::KafkaFlush)
     };
-    let always = ALWAYS.map(headline).into_iter().filter(|it| !results.kinds(it.row).is_empty());
-    always.chain(IF_LOST.map(headline).into_iter().filter(is_lost)).collect()
+    IF_LOST.map(Headline::new).into_iter().filter(is_lost).collect()
 }
 
-/// The short table. It has no links, so that it can be copied.
-pub fn table(results: &Results) -> String {
+/// A table of these figures. It has no links, so that it can be copied.
+pub fn table(results: &Results, headlines: &[Headline]) -> String {
     let mut body = Vec::new();
-    for headline in headlines(results) {
+    for headline in headlines {
         let line = lines(results, headline.row).into_iter().find(|line| line.figure == headline.figure);
         let unit = line.expect("a headline has a line").unit;
         let median = |kind| results.median(headline.row, kind, headline.figure);
@@ -155,7 +167,7 @@ mod tests {
 
     #[test]
     fn every_row_with_kafka_has_a_headline_and_every_headline_a_line() {
-        let all = [&ALWAYS[..], &IF_LOST].concat();
+        let all = [&MAIN[..], &IF_LOST].concat();
         for row in rows::ALL.iter().filter(|row| row.measures(Kind::Kafka)) {
             assert!(all.iter().any(|(name, ..)| *name == row.name), "{}", row.name);
         }
@@ -168,10 +180,11 @@ mod tests {
     }
 
     #[test]
-    fn a_minor_row_is_in_the_summary_if_ottla_loses() {
+    fn a_minor_row_is_listed_if_ottla_loses() {
         let summary = |row, figure, ottla| {
             let results = Results::new(256.0).with(row, Kind::Kafka, &[(figure, 2.0)]);
-            table(&results.with(row, Kind::Ottla, &[(figure, ottla)])).lines().nth(2).map(str::to_owned)
+            let results = results.with(row, Kind::Ottla, &[(figure, ottla)]);
+            table(&results, &losses(&results)).lines().nth(2).map(str::to_owned)
         };
         assert!(summary("burst", "mb_per_s", 1.0).unwrap().contains("2.00x worse"));
         assert_eq!(summary("burst", "mb_per_s", 4.0), None);

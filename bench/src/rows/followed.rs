@@ -29,11 +29,14 @@ use crate::{
 /// The row `followed`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     super::measure(context.start(kind)?, |broker, figures| {
-        let topic = Topic::on(broker, "steady", SMALL.partitions);
-        let share = follow(context, broker, &topic, &SMALL.batch(context), |broker| {
-            paced::measure(context, broker, &topic, SMALL, "steady.", figures)
-        })?;
-        figures.set("steady.consumed_share", share);
+        // Kafka with flush cannot keep up with the fixed load.
+        if kind != Kind::KafkaFlush {
+            let topic = Topic::on(broker, "steady", SMALL.partitions);
+            let share = follow(context, broker, &topic, &SMALL.batch(context), |broker| {
+                paced::measure(context, broker, &topic, SMALL, "steady.", figures)
+            })?;
+            figures.set("steady.consumed_share", share);
+        }
 
         let case = Case::usual(context, "").lasting(context.burst());
         let topic = Topic::on(broker, "full", case.partitions);

@@ -64,10 +64,6 @@ pub fn warm_up(context: &Context, kind: Kind) -> Result<()> {
         ] {
             produce::send(context, broker, topic, &case.lasting(context.round() * rounds))?;
         }
-        if kind == Kind::KafkaFlush {
-            // Its rows only produce.
-            return Ok(());
-        }
         fetch::measure_hot(context, broker, &[(4, "")], &mut Figures::default())
     })
 }
