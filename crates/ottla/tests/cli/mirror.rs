@@ -320,9 +320,13 @@ fn an_ordinary_user_copies_what_its_permissions_allow() {
         from() { ottla "$@" -b $FROM -F admin; }; to() { ottla "$@" -b $TO -F admin; }
         users='--from-properties reader --to-properties writer'
         { from topic create a t -p 1
-        from acl add --user reader --operation read,describe-configs --topic '*'; from acl add --user reader --operation describe --group '*'
+        from acl add --user reader --operation read --topic '*'; from acl add --user reader --operation describe --group '*'
         to acl add --user writer --operation create,write,alter,alter-configs --topic '*'; to acl add --user writer --operation read --topic t --group '*'; } >out
         echo 0 | from produce a -q; seq 3 | from produce t -q; commit from g 1
+
+        # The user may not read the settings of the topics, so their lag is unknown.
+        start $users; eventually 'grep "lag " log'; kill $pid; wait $pid; grep -o -m 1 -e 'no topic of' -e 'lag [a-z0-9]*' log
+        from acl add --user reader --operation describe-configs --topic '*' >out
 
         # The user may not commit the progress of topic a.
         start $users; eventually 'records to t | grep 3'; grep -m 1 ^problem log; records to a | wc -l
@@ -339,7 +343,8 @@ fn an_ordinary_user_copies_what_its_permissions_allow() {
         ids; from acl add --user reader --operation describe --transactional-id '*' >out
         ids; to acl add --user writer --operation write --transactional-id x >out
         ids; grep 'settings of groups' out; tail -1 out"#,
-        "problem: target: [..] topic a [..]TOPIC_AUTHORIZATION_FAILED[..]
+        "lag unknown
+problem: target: [..] topic a [..]TOPIC_AUTHORIZATION_FAILED[..]
 0
 1
 problem: cannot copy the ACLs[..]

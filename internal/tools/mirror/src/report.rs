@@ -14,6 +14,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct Summary {
     pub topics: usize,
+    /// The selected topics that could not be described. The other fields leave them out.
+    pub unknown_topics: usize,
     pub partitions: usize,
     pub groups: usize,
     /// The offsets that are left to copy. `None` if the round has failed.
@@ -50,6 +52,7 @@ impl Reporter {
 
     pub fn report(&mut self, summary: &Summary, copied: &Copied) -> Result {
         let &Summary { topics, partitions, groups, lag, stopped, problems, .. } = summary;
+        let lag = lag.filter(|_| summary.unknown_topics == 0);
         let (records, bytes, seconds) =
             (copied.records.get(), copied.bytes.get(), self.last.0.elapsed().as_secs_f64());
         let [record_rate, byte_rate] =

@@ -58,7 +58,9 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         if flags.until_equal {
             return Err(Failure::new(Exit::NotFound, switch::NO_TOPIC));
         }
-        mirror.notes.warn(switch::NO_TOPIC.into());
+        if !mirror.notes.has_problems() {
+            mirror.notes.warn(switch::NO_TOPIC.into());
+        }
     }
     terminal::note(match mirror.keeps_offsets {
         true => "Records keep their offsets in the target.",
@@ -144,7 +146,7 @@ impl Rounds<'_> {
     async fn round(&mut self) -> Result<Summary> {
         let mirror = self.mirror;
         self.conflicts.add(&self.copied.progresses.borrow());
-        let topics = topics::find(mirror).await?;
+        let (topics, unknown_topics) = topics::find_and_count_failures(mirror).await?;
         let mut admitted = self.conflicts.admit(mirror, &topics, &self.ready).await?;
         if !self.flags.no_acls
             && mirror.notes.check_one(self.acls.copy(mirror, &topics, &admitted).await)?.is_none()
@@ -168,6 +170,7 @@ impl Rounds<'_> {
         let partitions = topics.values().map(|it| it.source.partitions as usize).sum();
         Ok(Summary {
             topics: topics.len(),
+            unknown_topics,
             partitions,
             groups: self.groups.len(),
             lag,

@@ -18,7 +18,12 @@ use crate::{
 
 /// Describes the selected topics. Those that fail are reported and left out.
 pub async fn find(mirror: &Mirror) -> Result<Topics> {
-    let names = Vec::from_iter(select(mirror).await?);
+    Ok(find_and_count_failures(mirror).await?.0)
+}
+
+/// Like [`find`], but it also returns the number of topics that have failed.
+pub async fn find_and_count_failures(mirror: &Mirror) -> Result<(Topics, usize)> {
+    let (names, mut failures) = (Vec::from_iter(select(mirror).await?), 0);
     let (mut topics, mut reader) = (Topics::new(), settings::Reader::default());
     for names in names.chunks(OBJECTS_PER_REQUEST) {
         let (targets, sources): (Vec<&str>, Vec<&str>) =
@@ -34,12 +39,14 @@ pub async fn find(mirror: &Mirror) -> Result<Topics> {
                     settings: settings?,
                 })
             };
-            if let Some(topic) = mirror.notes.check(topic()).filter(|it| it.source.partitions > 0) {
+            let topic = mirror.notes.check(topic());
+            failures += usize::from(topic.is_none());
+            if let Some(topic) = topic.filter(|it| it.source.partitions > 0) {
                 topics.insert(topic.source.name.clone(), Rc::new(topic));
             }
         }
     }
-    Ok(topics)
+    Ok((topics, failures))
 }
 
 /// Creates missing topics and partitions. Returns whether it has created any.
