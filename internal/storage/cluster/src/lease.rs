@@ -1,9 +1,9 @@
-//! The time until which no other broker fences this one for its silence. No write depends on it.
+//! The lease: until it ends, no other broker fences this one for missed heartbeats. Writes do not depend on it.
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// It has its own lock, because the thread for heartbeats must not wait for the storage's thread.
+/// The lease has its own lock, because the heartbeat thread must not wait for the storage's thread.
 #[derive(Default)]
 pub(crate) struct Lease(Mutex<Option<Instant>>);
 

@@ -14,7 +14,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct Summary {
     pub topics: usize,
-    /// The selected topics that could not be described. The other fields leave them out.
+    /// The number of selected topics that could not be described. The other fields leave them out.
     pub unknown_topics: usize,
     pub partitions: usize,
     pub groups: usize,

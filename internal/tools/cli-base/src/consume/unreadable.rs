@@ -1,4 +1,4 @@
-//! Reports that a broker cannot read the next records. The client keeps trying, which would look like their end.
+//! Reports that a broker cannot read the next records. The client retries silently, so the topic would seem to have ended.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The warning of a command that goes on waiting.
+/// Warns of storage errors while a command keeps waiting.
 pub struct StorageWarning {
     next_check: Instant,
 }
