@@ -209,7 +209,7 @@ impl TokenCheck for Tokens {
 
     fn refusal(&self, token: &str) -> Option<String> {
         let keys = self.keys.read().clone();
-        if !self.has_keys() {
+        if *keys == Keys::default() {
             return Some("the broker has no keys of the identity provider".into());
         }
         rules::check(token, &keys, &self.rules, self.clock.wall().0).err().map(|why| why.to_string())

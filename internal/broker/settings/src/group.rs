@@ -24,10 +24,10 @@ const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 const STANDBYS: &str = "streams.num.standby.replicas";
-const STANDBYS_MAX: &str = "group.streams.max.standby.replicas";
+pub(crate) const STANDBYS_MAX: &str = "group.streams.max.standby.replicas";
 
 /// The settings with the broker settings that limit them.
-const BOUNDS: [(&str, &str, &str); 11] = [
+pub(crate) const BOUNDS: [(&str, &str, &str); 11] = [
     (
         "streams.assignment.interval.ms",
         "group.streams.min.assignment.interval.ms",

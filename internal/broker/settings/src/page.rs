@@ -4,6 +4,7 @@
 use std::{env, fs, path::Path};
 
 use crate::{
+    group::{BOUNDS, STANDBYS_MAX},
     table::{BROKER, GROUP, Setting, TOPIC},
     value::Kind,
 };
@@ -67,7 +68,7 @@ These live broker settings limit the values that a group can choose:
 fn page() -> String {
     let (bounds, broker): (Vec<&Setting>, Vec<&Setting>) = listed(BROKER)
         .filter(|it| !TOPIC.iter().any(|topic| topic.broker.contains(&it.name)))
-        .partition(|it| it.doc.ends_with("that a client can give to a group."));
+        .partition(|it| is_bound(it.name));
     let overrides = listed(GROUP).filter(|it| !it.broker.is_empty()).map(|it| it.name);
     [
         HEAD,
@@ -84,6 +85,11 @@ fn page() -> String {
         &String::from_iter(bounds.into_iter().map(|it| cells(it) + "\n")),
     ]
     .concat()
+}
+
+/// Whether this broker setting limits a setting of groups.
+fn is_bound(name: &str) -> bool {
+    name == STANDBYS_MAX || BOUNDS.iter().any(|&(_, min, max)| name == min || name == max)
 }
 
 fn listed(table: &'static [Setting]) -> impl Iterator<Item = &'static Setting> {
