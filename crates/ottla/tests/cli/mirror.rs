@@ -326,6 +326,7 @@ fn an_ordinary_user_copies_what_its_permissions_allow() {
 
         # The user may not read the settings of the topics, so their lag is unknown.
         start $users; eventually 'grep "lag " log'; kill $pid; wait $pid; grep -o -m 1 -e 'no topic of' -e 'lag [a-z0-9]*' log
+        for command in status 'run --until-equal'; do mirror $command $users >out 2>&1 || echo $? $(tail -1 out); done
         from acl add --user reader --operation describe-configs --topic '*' >out
 
         # The user may not commit the progress of topic a.
@@ -344,6 +345,8 @@ fn an_ordinary_user_copies_what_its_permissions_allow() {
         ids; to acl add --user writer --operation write --transactional-id x >out
         ids; grep 'settings of groups' out; tail -1 out"#,
         "lag unknown
+1 ottla: cannot describe any selected topic; see the problems above
+1 ottla: cannot describe any selected topic; see the problems above
 problem: target: [..] topic a [..]TOPIC_AUTHORIZATION_FAILED[..]
 0
 1

@@ -54,13 +54,10 @@ pub struct Flags {
 /// Runs the command.
 pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
     let interrupt = Interrupt::listen()?;
-    if topics::find(mirror).await?.is_empty() {
-        if flags.until_equal {
-            return Err(Failure::new(Exit::NotFound, switch::NO_TOPIC));
-        }
-        if !mirror.notes.has_problems() {
-            mirror.notes.warn(switch::NO_TOPIC.into());
-        }
+    if flags.until_equal {
+        switch::selected(mirror).await?;
+    } else if topics::find(mirror).await?.is_empty() && !mirror.notes.has_problems() {
+        mirror.notes.warn(switch::NO_TOPIC.into());
     }
     terminal::note(match mirror.keeps_offsets {
         true => "Records keep their offsets in the target.",

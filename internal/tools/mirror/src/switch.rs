@@ -175,10 +175,13 @@ async fn try_all(
     finish(mirror, &topics, &progresses, groups.clone()).await
 }
 
-async fn selected(mirror: &Mirror) -> Result<Topics> {
-    Some(topics::find(mirror).await?)
-        .filter(|it| !it.is_empty())
-        .ok_or_else(|| Failure::new(Exit::NotFound, NO_TOPIC))
+/// Describes the selected topics, and fails if there is none to work with.
+pub async fn selected(mirror: &Mirror) -> Result<Topics> {
+    match topics::find_and_count_failures(mirror).await? {
+        (topics, _) if !topics.is_empty() => Ok(topics),
+        (_, 0) => Err(Failure::new(Exit::NotFound, NO_TOPIC)),
+        _ => Err(Failure::new(Exit::Failed, "cannot describe any selected topic; see the problems above")),
+    }
 }
 
 async fn progress_of(mirror: &Mirror, topics: &Topics) -> Result<Progresses> {
