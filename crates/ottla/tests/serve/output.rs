@@ -15,18 +15,24 @@ use ottla_testing_internal::{Process, Signal, TestClient, eventually};
 use serde_json::json;
 
 use super::{
-    check_produced, create,
+    check_produced,
+    client::{Client, Hello},
+    create, mqtt,
     process::{Ottla, command, dir},
     service::{Manager, has_condition},
 };
-use crate::http::web::Web;
+use crate::{cli::shell::Shell, http::web::Web};
 
 const FREE_PORTS: [&str; 4] = ["--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0"];
 
 fn start(log: impl Into<Stdio>) -> Web {
+    start_with(&[], log)
+}
+
+fn start_with(flags: &[&str], log: impl Into<Stdio>) -> Web {
     let dir = dir();
     let mut command = command(dir.path(), &FREE_PORTS);
-    command.env("OTTLA_LOG", "ottla_engine=debug,ottla_audit=info").stderr(log);
+    command.args(flags).env("OTTLA_LOG", "ottla_engine=debug,ottla_audit=info").stderr(log);
     Web::of(Ottla::spawn(dir.path(), &mut command), dir)
 }
 
@@ -127,8 +133,31 @@ fn the_audit_log_has_no_refused_cancellation() {
         let output = Command::new(env!("CARGO_BIN_EXE_ottla")).args(line.split(' ')).output().unwrap();
         assert_eq!(output.status.success(), !is_protected, "{output:?}");
     }
-    create(&mut web.broker.client(), "the-end");
-    let lines = BufReader::new(reader).lines().map(Result::unwrap).take_while(|it| !it.contains("the-end"));
-    let lines = Vec::from_iter(lines.filter(|it| it.contains("ottla_audit") && it.contains("cancelled")));
+    let lines = audit_lines(&web, reader, "cancelled");
     assert!(lines.len() == 2 && lines.iter().all(|it| it.contains("emptied")), "{lines:?}");
+}
+
+#[test]
+fn the_audit_log_has_no_refused_change_of_an_mqtt_session() {
+    let (reader, writer) = io::pipe().unwrap();
+    let web = start_with(&["--mqtt", "127.0.0.1:0"], writer);
+    let _clients =
+        ["lamp", "plug"].map(|id| Client::connect(mqtt::address(&web.broker), &Hello::persistent(id)));
+    let delete =
+        |path| web.call("DELETE", &format!("/api/v1/mqtt/sessions/ANONYMOUS/{path}"), &json!(null)).0;
+    assert_eq!(["lamp/connection", "lamp/connection", "absent"].map(delete), [200, 404, 404]);
+    let shell = Shell::new(web.broker.addresses[0]);
+    shell.check("ottla mqtt kick lamp", "ottla: \"lamp\" is not connected\n[exit 8]\n");
+    shell.check("ottla mqtt kick plug --delete --yes", "Deleted the session of plug.\n");
+    let lines = audit_lines(&web, reader, "an MQTT");
+    let [kick, deletion] = &lines[..] else { panic!("{lines:?}") };
+    assert!(kick.contains("disconnected an MQTT client") && kick.contains("lamp"), "{kick}");
+    assert!(deletion.contains("deleted an MQTT session") && deletion.contains("plug"), "{deletion}");
+}
+
+/// The audit lines so far that contain this text.
+fn audit_lines(web: &Web, log: impl Read, text: &str) -> Vec<String> {
+    create(&mut web.broker.client(), "the-end");
+    let lines = BufReader::new(log).lines().map(Result::unwrap).take_while(|it| !it.contains("the-end"));
+    lines.filter(|it| it.contains("ottla_audit") && it.contains(text)).collect()
 }

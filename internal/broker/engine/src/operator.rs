@@ -126,7 +126,7 @@ impl OperatorCall {
         }
     }
 
-    /// For the audit log: the change that it makes, and its object. `None` if it only reads.
+    /// The change that it requests, and its object. `None` if it only reads.
     pub fn change(&self) -> Option<(&'static str, Vec<String>)> {
         let parts = |name: &SessionName| vec![name.user.clone(), name.client_id.clone()];
         match self {
@@ -139,6 +139,16 @@ impl OperatorCall {
             | Self::MqttRoutes
             | Self::Queues
             | Self::Conditions => None,
+        }
+    }
+
+    /// Its line in the audit log, and its object. `None` if it only reads, or was refused.
+    pub fn audit_line(&self, outcome: &Result<Value, OperatorError>) -> Option<(String, Vec<String>)> {
+        let (change, name) = self.change()?;
+        match outcome {
+            Ok(_) => Some((change.into(), name)),
+            Err(OperatorError::Unavailable(_)) => Some((format!("may have {change}"), name)),
+            Err(OperatorError::Invalid(_) | OperatorError::NotFound(_)) => None,
         }
     }
 }

@@ -97,7 +97,7 @@ impl Request {
     }
 
     /// Records a change in the audit log, such as "created a topic".
-    pub(crate) fn audit(&self, change: &'static str, name: &dyn Debug) {
+    pub(crate) fn audit(&self, change: &str, name: &dyn Debug) {
         tracing::info!(target: AUDIT, user = ?self.caller.principal, peer = %self.caller.peer, ?name, "{change}");
     }
 }

@@ -26,7 +26,7 @@ impl Context {
     }
 
     /// Records a change that the client made, such as "created a topic".
-    pub(crate) fn audit_change(&self, change: &'static str, name: &dyn fmt::Debug) {
+    pub(crate) fn audit_change(&self, change: &str, name: &dyn fmt::Debug) {
         if is_on() {
             let (user, name) = (self.user(), describe(name));
             tracing::info!(target: AUDIT, %user, peer = %self.peer, %name, "{change}");

@@ -3,6 +3,7 @@
 use ottla_engine::operator::{OperatorCall, Paging, SessionName, SessionQuery};
 use serde_json::{Value, json};
 
+use super::complete;
 use crate::{
     forward,
     reply::{Answer, Error, Reply},
@@ -27,11 +28,11 @@ pub(crate) async fn session(request: Request) -> Answer {
 }
 
 pub(crate) async fn kick(request: Request) -> Answer {
-    operate(&request, OperatorCall::Kick(name(&request))).await
+    change_session(request, OperatorCall::Kick).await
 }
 
 pub(crate) async fn delete_session(request: Request) -> Answer {
-    operate(&request, OperatorCall::DeleteSession(name(&request))).await
+    change_session(request, OperatorCall::DeleteSession).await
 }
 
 pub(crate) async fn retained(request: Request) -> Answer {
@@ -42,27 +43,34 @@ pub(crate) async fn retained(request: Request) -> Answer {
 
 pub(crate) async fn disconnect_user(request: Request) -> Answer {
     let call = OperatorCall::DisconnectUser(request.names[0].clone());
-    admit(&request, &call)?;
+    check_permission(&request, &call)?;
     let asking = forward::parts::<Value>(&request);
-    let (own, others) = (request.broker().operator().operate(call).await?, asking.await);
+    let (own, others) = (run_and_audit(&request, call).await?, asking.await);
     let closed =
         others.parts.iter().map(|(_, it)| it).chain([&own]).filter_map(|it| it["connections"].as_u64());
     Ok(others.missing.reply(json!({ "connections": closed.fold(0, u64::saturating_add) })))
 }
 
-async fn operate(request: &Request, call: OperatorCall) -> Answer {
-    admit(request, &call)?;
-    Ok(Reply::json(&request.broker().operator().operate(call).await?))
+async fn change_session(request: Request, change: fn(SessionName) -> OperatorCall) -> Answer {
+    complete(Box::pin(async move { operate(&request, change(name(&request))).await })).await?
 }
 
-/// Checks the permission, and audits a change.
-fn admit(request: &Request, call: &OperatorCall) -> Result<(), Error> {
+async fn operate(request: &Request, call: OperatorCall) -> Answer {
+    check_permission(request, &call)?;
+    Ok(Reply::json(&run_and_audit(request, call).await?))
+}
+
+fn check_permission(request: &Request, call: &OperatorCall) -> Result<(), Error> {
     let (operation, kind, name) = call.permission();
-    request.check(operation, kind, name)?;
-    if let Some((change, name)) = call.change().filter(|_| !request.is_part()) {
-        request.audit(change, &name);
+    request.check(operation, kind, name)
+}
+
+async fn run_and_audit(request: &Request, call: OperatorCall) -> Result<Value, Error> {
+    let outcome = request.broker().operator().operate(call.clone()).await;
+    if let Some((change, name)) = call.audit_line(&outcome).filter(|_| !request.is_part()) {
+        request.audit(&change, &name);
     }
-    Ok(())
+    Ok(outcome?)
 }
 
 fn name(request: &Request) -> SessionName {

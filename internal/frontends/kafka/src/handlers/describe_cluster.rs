@@ -10,13 +10,14 @@ use ottla_engine::{
     rules::Operation,
     schemas::RegistryUser,
 };
+use ottla_lean::task::spawn_local;
 use ottla_protocol::{
     ErrorCode, OPERATOR_CALL,
     messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
 use serde_json::Value;
 
-use super::queue_calls::{self, CallError, require};
+use super::queue_calls::{self, CallError, require, unavailable};
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError, frame},
@@ -94,15 +95,26 @@ async fn answer_call(context: &Context, json: &[u8]) -> Result<Value, CallError>
     })?;
     let (operation, kind, name) = call.permission();
     require(context, operation, kind, name)?;
-    call.change().iter().for_each(|(change, name)| context.audit_change(change, name));
     match call {
         OperatorCall::Conditions => {
             context.broker().monitor().measure().await;
             let sees = |kind, name: &str| context.allows_silently(Operation::Describe, kind, name);
             Ok(serde_json::json!(context.broker().monitor().health(&sees)))
         }
-        call => Ok(context.broker().operator().operate(call).await?),
+        // A task audits the change even if the connection closes.
+        OperatorCall::Kick(_) | OperatorCall::DeleteSession(_) => {
+            spawn_local(run_and_audit(context.clone(), call)).await.map_err(|error| unavailable(&error))?
+        }
+        call => run_and_audit(context.clone(), call).await,
     }
+}
+
+async fn run_and_audit(context: Context, call: OperatorCall) -> Result<Value, CallError> {
+    let outcome = context.broker().operator().operate(call.clone()).await;
+    if let Some((change, name)) = call.audit_line(&outcome) {
+        context.audit_change(&change, &name);
+    }
+    Ok(outcome?)
 }
 
 fn registry_call(field: &Bytes) -> Option<registry::Call> {

@@ -162,6 +162,6 @@ fn needs(operation: Operation, kind: ResourceKind, name: &str) -> String {
     format!("this needs {} on {} {name}", operation.name(), kind.name())
 }
 
-fn unavailable(error: &dyn Display) -> CallError {
+pub(super) fn unavailable(error: &dyn Display) -> CallError {
     OperatorError::Unavailable(error.to_string()).into()
 }
