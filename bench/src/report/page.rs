@@ -14,17 +14,17 @@ use super::{
 };
 use crate::{
     options::{Options, STARTED},
-    rows::{self, Row, Trait},
+    rows::{self, Row},
     runner,
 };
 
 const SUMMARY: &str = "## Summary\n\n";
 
-/// Replaces the page in the output directory if all rows have all their runs. Otherwise, it adds to the page,
+/// Replaces the page in the output directory if all rows have their first pass. Otherwise, it adds to the page,
 /// and replaces the summary if its rows are complete.
 pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Result<()> {
     let (path, all) = (options.output.join("RESULTS.md"), Vec::from_iter(&rows::ALL));
-    let is_complete = missing(results, &all, options.passes).is_empty();
+    let is_complete = missing(results, &all).is_empty();
     let text = match fs::read_to_string(&path) {
         Ok(page) if !is_complete => {
             let mut page = newer::add_rows(page, results, machine, options);
@@ -65,7 +65,7 @@ fn whole_page(
          {missing}\
          {SUMMARY}{summary}\n\
          ## Other losses\n\n\
-         Ottla loses in the main figure of these other rows.\n\n{losses}\n\
+         Ottla loses in the main figure of these other rows. [Their tables](#rows) show whether they ran more than once.\n\n{losses}\n\
          ## Setup\n\n{setup}\n\
          ## Requirements\n\n{verdicts}\n\
          ## Ceilings\n\n\
@@ -81,7 +81,7 @@ fn whole_page(
          *C x F* means C connections with F requests in flight on each. A requirement such as ≥ 2x refers to Kafka with its defaults.\n\n\
          {throughput}{latency}{tables}",
         days = results.days(all),
-        missing = missing(results, all, options.passes),
+        missing = missing(results, all),
         summary = summary_section(results, dir)?,
         losses = summary::table(results, &summary::losses(results)),
         setup = setup(results, machine, options),
@@ -126,12 +126,12 @@ fn image(dir: &Path, name: &str, description: &str, svg: Option<String>) -> Resu
     Ok(format!("![{description}](plots/{name}.svg)\n\n"))
 }
 
-/// A paragraph that names the rows which lack a run, if there are any.
-fn missing(results: &Results, all: &[&'static Row], passes: u32) -> String {
+/// A paragraph that names the rows which lack a run of the first pass, if there are any.
+fn missing(results: &Results, all: &[&'static Row]) -> String {
     let lacks_run = |row: &Row| {
-        runner::plan(all, &STARTED, passes).iter().any(|it| it.row.name == row.name && !results.has(it))
+        runner::plan(all, &STARTED, 1).iter().any(|it| it.row.name == row.name && !results.has(it))
     };
-    let names = names(lacks_run);
+    let names = Vec::from_iter(all.iter().filter(|row| lacks_run(row)).map(|row| row.name)).join(", ");
     if names.is_empty() {
         names
     } else {
@@ -150,21 +150,26 @@ fn setup(results: &Results, machine: &Machine, options: &Options) -> String {
     let passes = match options.passes {
         1 => "There was one pass.".to_owned(),
         passes => format!(
-            "Each figure is the median of {passes} passes, with the lowest and the highest in parentheses. Apache Kafka ran once in\n\
-             these rows: {}.",
-            names(|row| row.has(Trait::KafkaOnce))
+            "A figure with a range is the median of up to {passes} passes, with the lowest and the highest in parentheses.\n\
+             Below, **a measurement without a range is from a single pass.**"
         ),
     };
     format!("{}\n{}\n\n{passes}\n", markdown(&["", ""], &lines), options.summary())
 }
 
-fn names(filter: impl Fn(&Row) -> bool) -> String {
-    Vec::from_iter(rows::ALL.iter().filter(|row| filter(row)).map(|row| row.name)).join(", ")
-}
-
 #[cfg(test)]
 mod tests {
+    use ottla_bench_harness::broker::Kind;
+
     use super::*;
+
+    #[test]
+    fn a_row_is_missing_until_each_of_its_brokers_has_one_pass() {
+        let rows = [rows::find("idle").unwrap()];
+        let results = Results::new(256.0).with("idle", Kind::Ottla, &[]);
+        assert!(missing(&results, &rows).contains("lack runs: idle."));
+        assert_eq!(missing(&results.with("idle", Kind::Kafka, &[]), &rows), "");
+    }
 
     #[test]
     fn a_new_summary_leaves_the_other_sections() {
