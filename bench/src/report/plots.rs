@@ -20,8 +20,8 @@ const GRID: f64 = 0.3;
 
 /// How many times better Ottla is than each Kafka, on a logarithmic axis.
 pub fn summary(results: &Results) -> Option<String> {
-    // Longer bars are cut off, so that the start time does not squeeze the others.
-    const RANGE: (f64, f64) = (0.25, 16.0);
+    // Longer bars are cut off.
+    const RANGE: (f64, f64) = (0.0625, 256.0);
     let kafkas = [Kind::Kafka, Kind::KafkaFlush];
     let mut groups = Vec::new();
     for headline in headlines(results) {
@@ -39,7 +39,7 @@ pub fn summary(results: &Results) -> Option<String> {
     let names =
         ["than Kafka with its defaults", "than Kafka with a flush for each batch, as durable as Ottla"];
     svg.legend(kafkas.map(colour).into_iter().zip(names.map(str::to_owned)));
-    for times in [0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0] {
+    for times in [0.0625, 0.25, 1.0, 4.0, 16.0, 64.0, 256.0] {
         svg.line(&[(x(times), TOP), (x(times), bottom)], INK, if times == 1.0 { 1.5 } else { GRID });
         svg.text((x(times), bottom + 14.0), "middle", &format!("{times}x"));
     }

@@ -16,7 +16,7 @@ pub const COLUMNS: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
 const MAIN: [(&str, &str, &str); 8] = [
     ("sustained", "mb_per_s", "produce, 16 KiB batches"),
     ("followed", "mb_per_s", "produce with consumers, 16 KiB batches"),
-    ("small-batches", "requests_per_s", "produce, 100-byte requests"),
+    ("small-batches", "requests_per_s", "produce, 100-byte requests, 64 clients"),
     ("latency", "10000.p50_ms", "p50 produce latency at 10,000 requests/s"),
     ("latency", "10000.p99_ms", "p99 produce latency at 10,000 requests/s"),
     ("transactions", "requests_per_s", "transactions, 16 producers"),
