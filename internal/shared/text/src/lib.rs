@@ -1,10 +1,11 @@
 //! Decodes text files, as editors and shells on any system save them, and reads values as people write them.
 //!
 //! Modules:
-//! - `properties` reads Java's properties, `units` sizes and times, and `home` a leading tilde.
+//! - `properties` reads Java's properties, `jaas` its login configuration, `units` sizes and times, and `home` a leading tilde.
 //! - `regex` counts the Unicode classes of a regular expression.
 
 pub mod home;
+pub mod jaas;
 pub mod properties;
 pub mod regex;
 pub mod units;
