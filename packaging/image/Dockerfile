@@ -1,7 +1,32 @@
-# Run packaging/build first. Then, in the repository's root:
+# In the repository's root, `docker compose build ottla kafka` builds both images from source.
+# To use the binary of packaging/build instead:
 #   docker build -f packaging/image/Dockerfile --target ottla -t ottla .
 #   docker build -f packaging/image/Dockerfile --target kafka -t localhost/ottla-kafka .
-# packaging/image/check reads the two final stages, so keep each of their instructions on one line.
+
+# `prebuilt` or `source`
+ARG BINARY=prebuilt
+
+FROM scratch AS binary-prebuilt
+ARG TARGETARCH
+COPY target/dist/linux-$TARGETARCH/ /dist/
+
+FROM rust:1.95-bookworm AS binary-source
+WORKDIR /src
+COPY Cargo.toml Cargo.lock LICENSE ./
+COPY .cargo .cargo
+COPY crates crates
+COPY fuzz fuzz
+COPY internal internal
+COPY tests tests
+COPY packaging/licences packaging/licences
+COPY packaging/build packaging/notices packaging/image/compile packaging/
+ARG TARGETARCH
+ARG JOBS
+RUN --mount=type=cache,id=ottla-crates,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,id=ottla-target-$TARGETARCH,target=/cache,sharing=locked \
+    CARGO_TARGET_DIR=/cache packaging/compile && mv target/dist/linux-$TARGETARCH /dist
+
+FROM binary-$BINARY AS binary
 
 # This stage copies Debian's programs. For another architecture, it needs emulation.
 FROM debian:bookworm-slim AS kafka-root
@@ -25,10 +50,10 @@ COPY packaging/image /recipe
 RUN /recipe/make-root ottla /image
 
 FROM scratch AS kafka
-ARG TARGETARCH
 COPY --from=kafka-root /image/ /
-COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
-COPY LICENSE target/dist/linux-$TARGETARCH/third-party-notices /usr/share/doc/ottla/
+COPY --from=binary --chmod=755 /dist/ottla /usr/bin/ottla
+COPY --from=binary /dist/third-party-notices /usr/share/doc/ottla/
+COPY LICENSE /usr/share/doc/ottla/
 ENV PATH=/usr/bin:/bin:/opt/kafka/bin OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
 USER 1000:1000
 EXPOSE 9092
@@ -37,10 +62,10 @@ VOLUME ["/var/lib/kafka/data"]
 CMD ["/etc/kafka/docker/run"]
 
 FROM scratch AS ottla
-ARG TARGETARCH
 COPY --from=ottla-root /image/ /
-COPY --chmod=755 target/dist/linux-$TARGETARCH/ottla /usr/bin/ottla
-COPY LICENSE target/dist/linux-$TARGETARCH/third-party-notices /usr/share/doc/ottla/
+COPY --from=binary --chmod=755 /dist/ottla /usr/bin/ottla
+COPY --from=binary /dist/third-party-notices /usr/share/doc/ottla/
+COPY LICENSE /usr/share/doc/ottla/
 ENV PATH=/usr/bin OTTLA_IMAGE=inside-ottla
 USER 65532:65532
 EXPOSE 9092 9080

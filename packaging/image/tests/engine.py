@@ -1,24 +1,26 @@
-"""Runs the Dockerfile's images with chroot and namespaces.
+"""Containers and Compose projects for the tests, on the private Docker engine of `packaging/engines/with-docker`.
 
-This process plays the host, in a network namespace that `check` made. Containers are on a bridge, and a proxy
-publishes their ports, as in Docker.
+This process is the engine's host. Tests run one after another, so they may use fixed names and ports.
 """
 
+import io
 import json
 import os
 import re
-import shutil
-import signal
 import subprocess
+import tarfile
+import tempfile
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 RECIPE = Path(__file__).resolve().parent.parent
-GATEWAY = "172.30.0.1"
-DOCKER_DESKTOP = "192.168.65.1"
-PATIENCE_SECONDS = 20
+IMAGES = {"ottla": "ottla", "ottla-kafka": "localhost/ottla-kafka"}
+# The name of the default network of a `Container`, and of its bridge.
+NETWORK = "tests"
+PATIENCE_SECONDS = 120
 
 
 def run(*command: str | Path, text: str = "", code: int = 0) -> str:
@@ -32,14 +34,14 @@ def wait(condition: Callable[[], object], what: str) -> None:
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not condition():
         assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.02)
+        time.sleep(0.2)
 
 
 def equal(actual: object, expected: object) -> None:
     assert actual == expected, f"{actual!r} is not {expected!r}"
 
 
-def round_trip(bootstrap: str, advertised: str, client: "Container | None" = None) -> None:
+def round_trip(bootstrap: str, advertised: str, client: "Handle | None" = None) -> None:
     """Checks the advertised address, produces and consumes: with kcat on the host, or with ottla in a container."""
     if client:
         topic = f"from-{client.name}"
@@ -49,133 +51,172 @@ def round_trip(bootstrap: str, advertised: str, client: "Container | None" = Non
         client.exec("ottla", "produce", topic, "-b", bootstrap, text="one\ntwo\n")
         equal(client.exec("ottla", "consume", topic, "-n", "2", "-b", bootstrap), "one\ntwo\n")
     else:
-        kcat = ["kcat", "-b", bootstrap, "-X", "broker.address.family=v4", "-t", "from-host"]
+        kcat = ["kcat", "-b", bootstrap, "-m", "60", "-X", "broker.address.family=v4", "-t", "from-host"]
         equal(json.loads(run(*kcat, "-LJ"))["brokers"][0]["name"], advertised)
         run(*kcat, "-P", "-p0", text="one\ntwo\n")
         equal(run(*kcat, "-C", "-p0", "-o0", "-c2", "-X", "fetch.wait.max.ms=10"), "one\ntwo\n")
 
 
-class Image:
-    """A final stage of the Dockerfile, unpacked."""
-
-    def __init__(self, stage: str, work: Path, binary: Path) -> None:
-        text = (RECIPE / "Dockerfile").read_text().split(f"FROM scratch AS {stage}\n")[1].split("\nFROM ")[0]
-        given = dict(line.split(" ", 1) for line in text.splitlines() if line)
-        self.env = dict(pair.split("=", 1) for pair in given["ENV"].split())
-        self.user = given["USER"]
-        self.entrypoint: list[str] = json.loads(given.get("ENTRYPOINT", "[]"))
-        self.command: list[str] = json.loads(given["CMD"])
-        self.health: list[str] = json.loads(given.get("HEALTHCHECK", "CMD []").split("CMD ")[1])
-        self.root = work / stage
-        run(RECIPE / "make-root", stage, self.root)
-        libraries = subprocess.run(["ldd", binary], capture_output=True, text=True).stdout
-        self.libraries: list[str] = re.findall(r"(/\S+) \(", libraries)
-        for library in self.libraries:
-            run("install", "-D", library, f"{self.root}{library}")
-
-
 class Host:
-    """The images, the network, and the containers of the current test."""
+    """The engine. `reset` removes what a test has left."""
 
-    def __init__(self, work: Path, binary: Path) -> None:
-        assert os.getpid() == 1, "run packaging/image/check, which makes the namespaces"
-        self.work = work
-        self.binary = work / "binary"
-        run("install", binary, self.binary)
-        self.images = {"ottla": Image("ottla", work, binary), "ottla-kafka": Image("kafka", work, binary)}
-        self.containers: list[Container] = []
+    def __init__(self) -> None:
+        # `reset` would empty any other engine too.
+        private = os.environ.get("ENGINE_DIR")
+        if not private or os.environ.get("DOCKER_HOST") != f"unix://{private}/docker.sock":
+            raise SystemExit("run this under packaging/engines/with-docker")
+        self.work = Path(private)
         self.cleanup = ExitStack()
-        self.started = 0
-        run("ip", "-batch", "-", text=f"""link set lo up
-            link add name br0 address 02:00:00:00:00:01 type bridge
-            address add {GATEWAY}/24 dev br0
-            address add {DOCKER_DESKTOP}/32 dev br0
-            link set br0 up\n""")
+        run("docker", "network", "create", "--subnet=172.30.0.0/24", f"--opt=com.docker.network.bridge.name={NETWORK}", NETWORK)
 
-    def spawn(self, command: Sequence[str], log: Path) -> subprocess.Popen[bytes]:
-        """Starts a process that ends with the test."""
-        with log.open("w") as out:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True)
+    def directory(self, files: Mapping[str, str] = {}, owner: int = 0) -> Path:
+        """Creates a directory with these files, for use as a volume."""
+        directory = Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(dir=self.work)))
+        directory.chmod(0o755)
+        for name, text in files.items():
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_text(text)
+        for path in directory, *directory.rglob("*"):
+            os.chown(path, owner, owner)
+        return directory
 
-        @self.cleanup.callback
-        def end() -> None:
-            if process.poll() is None:
-                os.killpg(process.pid, signal.SIGKILL)
-                process.wait()
+    def containers(self) -> list["Handle"]:
+        return [Handle(name) for name in run("docker", "ps", "--all", "--format={{.Names}}").split()]
 
-        return process
+    def reset(self) -> None:
+        if containers := self.containers():
+            run("docker", "rm", "--force", "--volumes", *(it.name for it in containers))
+        self.cleanup.close()
+        if volumes := run("docker", "volume", "ls", "--quiet").split():
+            run("docker", "volume", "rm", *volumes)
 
 
-class Container:
-    """A root and a network namespace. It resolves its own name and those of earlier containers."""
+class Handle:
+    """An existing container."""
 
-    def __init__(self, host: Host, image: str, env: dict[str, str] | None = None, name: str = "broker") -> None:
-        host.started += 1
-        host.containers.append(self)
-        self.host, self.name, self.image = host, name, host.images[image]
-        self.env = {**self.image.env, "HOSTNAME": name, **(env or {})}
-        self.address = f"172.30.0.{host.started + 1}"
-        self.root = host.work / f"c{host.started}"
-        self.log, self.network = self.root.with_suffix(".log"), self.root.with_suffix(".net")
-        self.log.touch()
-        self.network.touch()
-        run("cp", "-a", self.image.root, self.root)
-        host.cleanup.callback(shutil.rmtree, self.root, ignore_errors=True)
-        os.link(host.binary, self.root / "usr/bin/ottla")
-        (self.root / "proc").mkdir()
-        self.write("/dev/null", "")
-        self.write("/dev/urandom", "")
-        (self.root / "dev/fd").symlink_to("/proc/self/fd")
-        self.write("/etc/hosts", "127.0.0.1 localhost\n" + "".join(f"{it.address} {it.name}\n" for it in host.containers))
-        run("unshare", f"--net={self.network}", "ip", "-batch", "-", text=f"""link set lo up
-            link add name eth0 type veth peer name {self.root.name} netns 1
-            address add {self.address}/24 dev eth0
-            link set eth0 up
-            route add default via {GATEWAY}\n""")
-        host.cleanup.callback(run, "umount", "--lazy", self.network)
-        run("ip", "link", "set", self.root.name, "master", "br0", "up")
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self._log_since = 0.0
 
-    def write(self, path: str, text: str, mode: int = 0o644) -> None:
-        """Copies a file into the container, as root."""
-        new = self.root / "new"
-        new.write_text(text)
-        new.chmod(mode)
-        os.renames(new, f"{self.root}{path}")
+    def inspect(self) -> Any:
+        return json.loads(run("docker", "container", "inspect", self.name))[0]
 
-    def start(self, command: Sequence[str] = ()) -> None:
-        self.process = self.host.spawn(self._inside([*self.image.entrypoint, *(command or self.image.command)]), self.log)
+    @property
+    def address(self) -> str:
+        (network,) = self.inspect()["NetworkSettings"]["Networks"].values()
+        return network["IPAddress"]
 
-    def stop(self) -> None:
-        """Sends SIGTERM to the container's first process, which must end cleanly."""
-        child = re.compile(rf"^PPid:\t{self.process.pid}$", re.M)
-        for status in Path("/proc").glob("[0-9]*/status"):
-            with suppress(OSError):
-                if child.search(status.read_text()):
-                    os.kill(int(status.parent.name), signal.SIGTERM)
-        assert self.process.wait(PATIENCE_SECONDS) == 0
+    @property
+    def root(self) -> Path:
+        """The files and volumes of the running container. Absolute symbolic links in there lead to the host's files."""
+        return Path(f"/proc/{self.inspect()['State']['Pid']}/root")
 
     def exec(self, *command: str, text: str = "", code: int = 0) -> str:
-        return run(*self._inside(command), text=text, code=code)
+        return run("docker", "exec", "--interactive", self.name, *command, text=text, code=code)
 
     def shell(self, script: str, code: int = 0) -> str:
         return self.exec("/bin/sh", "-ec", script, code=code)
 
+    def write(self, path: str, text: str, mode: int = 0o644) -> None:
+        """Copies a file into the container, as root."""
+        archive, entry = io.BytesIO(), tarfile.TarInfo(path.lstrip("/"))
+        entry.size, entry.mode = len(text.encode()), mode
+        with tarfile.open(fileobj=archive, mode="w") as tar:
+            tar.addfile(entry, io.BytesIO(text.encode()))
+        run("docker", "cp", "-", f"{self.name}:/", text=archive.getvalue().decode())
+
+    def log(self) -> str:
+        """The output and the errors, since the last `Container.start`."""
+        command = ["docker", "logs", f"--since={self._log_since:.9f}", self.name]
+        return subprocess.check_output(command, stderr=subprocess.STDOUT, text=True, timeout=PATIENCE_SECONDS)
+
     def wait_for_log(self, pattern: str) -> None:
-        wait(lambda: re.search(pattern, self.log.read_text()) or self.process.poll() is not None, pattern)
-        assert self.process.poll() is None, "the container ended"
+        wait(lambda: re.search(pattern, self.log()) or not self.inspect()["State"]["Running"], pattern)
+        assert self.inspect()["State"]["Running"], "the container ended"
 
-    def publish(self, outer: int, inner: int, source: str = GATEWAY) -> None:
-        log = self.root.with_suffix(f".{outer}")
-        listen = f"TCP4-LISTEN:{outer},bind=127.0.0.1,fork,reuseaddr,nodelay"
-        self.host.spawn(["socat", "-d", "-d", listen, f"TCP4:{self.address}:{inner},bind={source},nodelay"], log)
-        wait(lambda: "listening on" in log.read_text(), "the proxy")
+    def wait_for_exit(self) -> int:
+        return int(run("docker", "wait", self.name))
 
-    def _inside(self, command: Sequence[str]) -> list[str]:
-        prepare = 'hostname "$0"; for it in null urandom; do mount --bind /dev/$it "$1/dev/$it"; done; shift; exec "$@"'
-        return [
-            "nsenter", f"--net={self.network}",
-            "unshare", "--uts", "--pid", "--fork", f"--mount-proc={self.root}/proc",
-            "sh", "-ec", prepare, self.name, str(self.root),
-            "env", "-i", *(f"{name}={value}" for name, value in self.env.items()),
-            "/usr/sbin/chroot", f"--userspec={self.image.user}", "--groups=", str(self.root), *command,
+    def stop(self) -> None:
+        """Sends SIGTERM to the container's first process, which must end cleanly."""
+        run("docker", "stop", "-t", str(PATIENCE_SECONDS // 2), self.name)
+        equal(self.wait_for_exit(), 0)
+
+
+class Container(Handle):
+    """A container that exists from its first `start`. It then replaces any container with the same name.
+
+    `volumes` maps paths in the container to names of volumes or to directories of the host. `files` maps paths to texts, which are
+    mounted read-only. `ports` maps ports of the host to those of the container. `options` are further flags of `docker create`:
+    with `--hostname=`, Docker chooses the host name.
+    """
+
+    def __init__(
+        self, host: Host, image: str, env: Mapping[str, str] = {}, name: str = "broker", *,
+        command: Sequence[str] = (), user: str = "", volumes: Mapping[str, str | Path] = {}, files: Mapping[str, str] = {},
+        ports: Mapping[int, int] = {}, read_only: bool = False, network: str = NETWORK, options: Sequence[str] = (),
+    ) -> None:
+        super().__init__(name)
+        self.env, self.command = dict(env), command
+        self._image, self._ports, self._exists = IMAGES[image], ports, False
+        self._flags = [
+            "--pull=never", f"--hostname={name}", f"--network={network}", f"--user={user}", f"--read-only={read_only}",
+            *(f"--volume={source}:{path}" for path, source in volumes.items()),
+            *(f"--volume={host.directory({'file': text})}/file:{path}:ro" for path, text in files.items()),
+            *options,
         ]
+
+    def start(self) -> None:
+        """Starts the container, or starts it again after `stop`."""
+        if not self._exists:
+            self.remove()
+            ports = (f"--publish=127.0.0.1:{outer}:{inner}" for outer, inner in self._ports.items())
+            run("docker", "create", f"--name={self.name}", *self._flags_and_image(*ports), *self.command)
+            self._exists = True
+        self._log_since = time.time()
+        run("docker", "start", self.name)
+
+    def remove(self) -> None:
+        """Kills and removes the container with its anonymous volumes. The next `start` creates it again."""
+        run("docker", "rm", "--force", "--volumes", self.name)
+        self._exists = False
+
+    def refusal(self, code: int = 2) -> str:
+        """Starts the container, expects it to exit with this code, and removes it. Returns its log."""
+        self.start()
+        equal(self.wait_for_exit(), code)
+        log = self.log()
+        self.remove()
+        return log
+
+    def exec(self, *command: str, text: str = "", code: int = 0) -> str:
+        """Before `start`, each command gets a temporary container of its own."""
+        if self._exists:
+            return super().exec(*command, text=text, code=code)
+        flags = self._flags_and_image("--rm", "--interactive", "--no-healthcheck", "--entrypoint=")
+        return run("docker", "run", *flags, *command, text=text, code=code)
+
+    def _flags_and_image(self, *more: str) -> list[str]:
+        return [*self._flags, *(f"--env={name}={value}" for name, value in self.env.items()), *more, self._image]
+
+
+class Compose:
+    """A Compose project. Each file is a path or a text, and overrides the earlier ones."""
+
+    network = "project_default"
+
+    def __init__(self, host: Host, *files: Path | str) -> None:
+        paths = (it if isinstance(it, Path) else host.directory({"compose.yaml": it}) / "compose.yaml" for it in files)
+        self.command = ["docker", "compose", "--project-name=project", *(f"--file={it}" for it in paths)]
+        host.cleanup.callback(run, "docker", "network", "prune", "--force", "--filter=label=com.docker.compose.project")
+
+    def run(self, *arguments: str, code: int = 0) -> str:
+        return run(*self.command, *arguments, code=code)
+
+    def up(self, *arguments: str) -> None:
+        """Starts the services, and waits until they are healthy."""
+        self.run("up", "--wait", *arguments)
+
+    def __getitem__(self, service: str) -> Handle:
+        (name,) = self.run("ps", "--all", "--format={{.Name}}", service).split()
+        return Handle(name)

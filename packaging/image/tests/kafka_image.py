@@ -1,7 +1,5 @@
 """The image `ottla-kafka`, as compose files for `apache/kafka` use it."""
 
-import os
-
 from engine import Container, Host, equal, round_trip
 
 # The settings of Apache Kafka's example for a single node.
@@ -30,9 +28,9 @@ def start(broker: Container) -> Container:
 
 
 def test_kafkas_compose_file_with_health_checks(host: Host) -> None:
-    broker = Container(host, "ottla-kafka", SINGLE_NODE)
+    broker = Container(host, "ottla-kafka", SINGLE_NODE, ports={9092: 9092})
     broker.shell("nc -z localhost 9092", code=1)
-    start(broker).publish(9092, 9092)
+    start(broker)
     broker.shell("""ottla health; nc -z localhost 9092; bash -c '</dev/tcp/broker/19092'
         ./opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server localhost:9092
         until nc -z broker 29093; do sleep 0.1; done""")
@@ -40,8 +38,8 @@ def test_kafkas_compose_file_with_health_checks(host: Host) -> None:
     equal(cluster, f"Cluster ID: {SINGLE_NODE['CLUSTER_ID']}\n")
     round_trip("localhost:9092", "localhost:9092")
     round_trip("broker:19092", "broker:19092", Container(host, "ottla", name="app"))
-    broker.stop()
     equal((broker.root / "tmp/kraft-combined-logs/state.db").stat().st_uid, 1000)
+    broker.stop()
     equal(start(broker).shell("ottla consume from-host -n 2"), "one\ntwo\n")
 
 
@@ -67,9 +65,12 @@ def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
     broker = Container(host, "ottla-kafka", SINGLE_NODE)
     init = Container(host, "ottla-kafka", {"B": "--bootstrap-server=PLAINTEXT://broker:19092"}, "init")
     create = "/opt/kafka/bin/kafka-topics.sh $B --create --topic jobs --partitions 2 --replication-factor 1"
-    init.start(["sh", "-c", f"{create} --config retention.ms=7654321"])
-    broker.start(["sh", "-c", "sleep 1.5; exec /etc/kafka/docker/run"])
-    equal(init.process.wait(20), 0)
+    init.command = ["sh", "-c", f"{create} --config retention.ms=7654321"]
+    broker.command = ["sh", "-c", "sleep 1.5; exec /etc/kafka/docker/run"]
+    init.start()
+    broker.start()
+    equal(init.wait_for_exit(), 0)
+    init.remove()
     init.shell(f"""{create} --if-not-exists
         kafka-topics $B --alter --topic jobs --partitions 3
         kafka-configs $B --alter --entity-type topics --entity-name jobs --add-config 'cleanup.policy=[compact,delete],segment.ms=999999'
@@ -86,8 +87,7 @@ def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
 
 
 def test_no_variables(host: Host) -> None:
-    broker = start(Container(host, "ottla-kafka"))
-    broker.publish(9092, 9092)
+    broker = start(Container(host, "ottla-kafka", ports={9092: 9092}))
     round_trip("localhost:9092", "localhost:9092")
     broker.shell("test -f /var/lib/kafka/data/state.db; echo a | kafka-console-producer --topic new")
     equal(broker.shell("kafka-console-consumer --topic other --timeout-ms 100"), "")
@@ -95,9 +95,9 @@ def test_no_variables(host: Host) -> None:
 
 def test_variables_override_the_mounted_file_and_declare_topics(host: Host) -> None:
     env = {"KAFKA_NUM_PARTITIONS": "4", "KAFKA_A_B__C___D-E": "x=", "KAFKA_HEAP_OPTS": "-Xmx1G"}
-    broker = Container(host, "ottla-kafka", env | {"KAFKA_CREATE_TOPICS": "a:3:1, b:1:1:compact,c"})
+    env |= {"KAFKA_CREATE_TOPICS": "a:3:1, b:1:1:compact,c"}
     mounted = "num.partitions=2\nadvertised.listeners = \\\n  PLAINTEXT://broker:9000"
-    broker.write("/mnt/shared/config/server.properties", mounted)
+    broker = Container(host, "ottla-kafka", env, files={"/mnt/shared/config/server.properties": mounted})
     written = start(broker).shell("cat /opt/kafka/config/server.properties")
     equal(written, f"{mounted}\na.b_c-d-e=x=\nnum.partitions=4\nnode.id=1\nlisteners=PLAINTEXT://0.0.0.0:9000\n")
     equal(broker.shell("ottla topic list -b broker:9000 -o plain | cut -f 1,2"), "a\t3\nb\t1\nc\t4\n")
@@ -113,18 +113,17 @@ def test_variables_of_older_images(host: Host) -> None:
 
 
 def test_a_volume_that_belongs_to_root(host: Host) -> None:
-    broker = Container(host, "ottla-kafka")
-    volume = broker.root / "var/lib/kafka/data"
-    os.chown(volume, 0, 0)
+    volume = host.directory()
+    broker = Container(host, "ottla-kafka", volumes={"/var/lib/kafka/data": volume})
     volume.chmod(0o700)
-    assert "may have Ottla's data" in broker.exec(*broker.image.command, code=2)
+    assert "may have Ottla's data" in broker.refusal()
     volume.chmod(0o755)
     (volume / "state.db").touch()
-    assert "has Ottla's data" in broker.exec(*broker.image.command, code=2)
+    assert "has Ottla's data" in broker.refusal()
     (volume / "state.db").unlink()
     for script in "ottla topic create kept", "ottla topic describe kept":
         start(broker).shell(f"{script}; test -f /tmp/kafka-logs/state.db")
-        assert "is lost when the container is removed" in broker.log.read_text()
+        assert "is lost when the container is removed" in broker.log()
         broker.stop()
 
 
@@ -133,13 +132,12 @@ def test_leftover_variables_of_bitnami(host: Host) -> None:
     broker = Container(host, "ottla-kafka", SINGLE_NODE | env)
     assert "rename it to KAFKA_LISTENER" in broker.shell("unset KAFKA_PROCESS_ROLES; /etc/kafka/docker/run", code=2)
     assert "partitions" not in start(broker).shell("cat /opt/kafka/config/server.properties")
-    assert "warning: KAFKA_CFG_NUM_PARTITIONS" in broker.log.read_text()
+    assert "warning: KAFKA_CFG_NUM_PARTITIONS" in broker.log()
 
 
 def test_refusals(host: Host) -> None:
-    broker = Container(host, "ottla-kafka", SINGLE_NODE)
-    broker.write("/var/lib/kafka/data/meta.properties", "version=1\n")
-    broker.write("/tmp/kafka-logs/meta.properties", "version=1\n")
+    volumes = {it: host.directory({"meta.properties": "version=1\n"}, owner=1000) for it in ("/var/lib/kafka/data", "/tmp/kafka-logs")}
+    broker = Container(host, "ottla-kafka", SINGLE_NODE, volumes=volumes)
     for variable, expected in [
         ("KAFKA_LOG_DIRS=", "/tmp/kafka-logs has Apache Kafka's files"),
         ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:9093", "several nodes"),
@@ -150,6 +148,6 @@ def test_refusals(host: Host) -> None:
         ("KAFKA_CFG_AUTHORIZER_CLASS_NAME=a", "concerns security"),
         ("KAFKA_CREATE_TOPICS=a:many:1", 'KAFKA_CREATE_TOPICS: invalid value "many"'),
     ]:
-        errors = broker.exec(*broker.image.command, variable, code=2)
+        errors = broker.exec("/etc/kafka/docker/run", variable, code=2)
         assert expected in errors, errors
     equal(broker.shell("ls /var/lib/kafka/data"), "meta.properties\n")

@@ -1,35 +1,40 @@
-"""Runs every function whose name starts with `test_`. `check` starts this file."""
+"""Runs the functions in this directory whose names start with `test_`. `check` starts this file."""
 
+import importlib
 import os
 import sys
-import tempfile
+import time
 import traceback
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
-import kafka_image
-import ottla_image
-import start_sequences
 from engine import Host
 
 
-def main(binary: str, word: str) -> int:
+def all_tests() -> Iterator[tuple[str, Callable[[Host], None]]]:
+    for file in sorted(Path(__file__).parent.glob("*.py")):
+        for name, test in vars(importlib.import_module(file.stem)).items():
+            if name.startswith("test_"):
+                yield f"{file.stem}.{name}", test
+
+
+def main(word: str) -> int:
     os.umask(0o022)
     passed = failed = 0
-    with tempfile.TemporaryDirectory() as work:
-        host = Host(Path(work), Path(binary))
-        for name, test in (vars(ottla_image) | vars(kafka_image) | vars(start_sequences)).items():
-            if not name.startswith("test_") or word not in name:
-                continue
-            try:
-                with host.cleanup:
-                    test(host)
-                passed += 1
-                print(f"ok      {name}", flush=True)
-            except Exception:
-                failed += 1
-                logs = (it.log.read_text() for it in host.containers)
-                print(f"FAILED  {name}", traceback.format_exc(), *logs, sep="\n", flush=True)
-            host.containers.clear()
+    host = Host()
+    for name, test in all_tests():
+        if word not in name:
+            continue
+        start = time.monotonic()
+        try:
+            test(host)
+            passed += 1
+            print(f"ok      {name} ({time.monotonic() - start:.0f} s)", flush=True)
+        except Exception:
+            failed += 1
+            logs = (f"--- log of {it.name}\n{it.log()}" for it in host.containers())
+            print(f"FAILED  {name}", traceback.format_exc(), *logs, sep="\n", flush=True)
+        host.reset()
     print(f"{passed} passed, {failed} failed")
     return int(failed > 0 or passed == 0)
 

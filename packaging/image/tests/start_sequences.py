@@ -6,7 +6,7 @@ starts a shell that waits for a script, learns the published port, copies the sc
 
 from engine import Container, Host, round_trip, run
 
-PORT = 32768
+PORT = 29092
 CONFLUENT = "/etc/confluent/docker"
 RUNNING = "Transitioning from RECOVERY to RUNNING"
 STARTED = r"\[KafkaServer id=\d+\] started"
@@ -55,10 +55,12 @@ def check(
     port: int = 9093, script: str = "/tmp/testcontainers_start.sh", shell: str = "",
 ) -> Container:
     """Follows a sequence. `ready` is the log line or the ports that the module waits for."""
-    broker = Container(host, "ottla-kafka", env)
-    broker.start(["sh", "-c", f"while [ ! -f {script} ]; do sleep 0.1; done; {shell} {script}"])
-    broker.publish(PORT, port)
+    command = ["sh", "-c", f"while [ ! -f /tmp/copied ]; do sleep 0.1; done; {shell} {script}"]
+    broker = Container(host, "ottla-kafka", env, command=command, ports={PORT: port})
+    broker.start()
     broker.write(script, "\n".join(["#!/bin/bash", *steps]), 0o644 if shell else 0o777)
+    # The modules wait for the script itself, which a busy machine may then run before it is complete.
+    broker.write("/tmp/copied", "")
     if isinstance(ready, str):
         broker.wait_for_log(ready)
     else:
@@ -66,7 +68,7 @@ def check(
             broker.shell(f"until cat /proc/net/tcp* | awk '{{print $2}}' | grep -i :{number:04x}; do sleep 0.1; done")
             run("nc.openbsd", "-z", broker.address, str(number))
     round_trip(f"localhost:{PORT}", f"localhost:{PORT}")
-    assert broker.log.read_text().startswith("ottla "), "a step before the broker's start printed an error"
+    assert broker.log().startswith("ottla "), "a step before the broker's start printed an error"
     return broker
 
 
