@@ -105,7 +105,7 @@ async fn serve(args: &Single<Flags>) -> Result<(), Failure> {
 }
 
 fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failure> {
-    let (context, settings) = (Context::new(options)?, flags.settings()?);
+    let (context, settings) = (Context::without_own_broker(options)?, flags.settings()?);
     let logs_in =
         context.property("security.protocol").is_some_and(|it| it.to_uppercase().starts_with("SASL"));
     let links = context.config(&[("client.id", "ottla-gateway")], &[]).and_then(|it| Ok(Links::new(&it)?));

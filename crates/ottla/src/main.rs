@@ -7,12 +7,14 @@
 //! - `args` has the flags. `serve`, `temporary`, `init`, `storage`, `bucket`, `repair`, `cluster`, `user`, `gateway` and `health` are
 //!   commands.
 //! - `service` handles signals and systemd. `log` and `output` write the log, and `start_output` the lines of a start.
+//! - In the images, `own_broker` leads commands to the container's broker, and `container` explains unwritable directories.
 //! - `glibc` and `program_pages` keep the process small.
 
 mod args;
 mod bucket;
 mod causes;
 mod cluster;
+mod container;
 mod debug;
 mod gateway;
 mod glibc;
@@ -23,6 +25,7 @@ mod log_levels;
 mod log_variable;
 mod manual;
 mod output;
+mod own_broker;
 mod owner;
 mod program_pages;
 mod progress;
@@ -49,6 +52,7 @@ fn main() -> ExitCode {
     let _flush = output::FlushAtExit;
     glibc::resolve_names_without_plugins();
     glibc::limit_heaps();
+    ottla_cli::own_broker::find_with(own_broker::find);
     ottla_storage_local::handle_bus_errors();
     if let Some(args) = ServeArgs::of_process() {
         return serve(args);
@@ -100,6 +104,7 @@ fn serve(args: ServeArgs) -> ExitCode {
     glibc::share_heap_if_small(config.settings.memory_budget);
     let causes = config.provider_warnings();
     let is_in_cluster = ottla_server::cluster::is_configured(&config).unwrap_or(false);
+    let volume = (config.image.is_some() && !is_in_cluster).then(|| config.data.clone());
     match serve::serve(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -110,6 +115,9 @@ fn serve(args: ServeArgs) -> ExitCode {
                 .iter()
                 .filter(|it| !message.contains(it.as_str()))
                 .for_each(|it| STDERR.say(&format!("  {it}")));
+            if let Some(advice) = volume.as_deref().and_then(container::data_advice) {
+                STDERR.say(&format!("  {advice}"));
+            }
             ExitCode::from(service::exit_code(&error, is_in_cluster))
         }
     }

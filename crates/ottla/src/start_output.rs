@@ -11,7 +11,10 @@ use ottla_engine::{
 use ottla_kafka::SaslMechanism;
 use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
 
-use crate::output::{PATIENCE, STDERR, STDOUT};
+use crate::{
+    container,
+    output::{PATIENCE, STDERR, STDOUT},
+};
 
 macro_rules! say {
     ($($line:tt)*) => { STDOUT.say(&format!($($line)*)) };
@@ -32,10 +35,10 @@ pub fn print(server: &Description, broker: &Broker) {
         [_, ..] => config.advertise.iter().for_each(|advertise| say!("  advertised   {advertise}")),
         [] if config.image.as_ref().is_some_and(|image| !image.host_peers.is_empty()) => {
             say!(
-                "  advertised   localhost to the host, and the container's address to other containers. For other"
+                "  advertised   localhost to the host, and the container's name or address to other containers. For"
             );
             say!(
-                "               machines, or a port published under another number, set OTTLA_SET_ADVERTISE"
+                "               other machines, or a port published under another number, set OTTLA_SET_ADVERTISE"
             );
         }
         [] if in_container() => {
@@ -98,6 +101,10 @@ pub fn print(server: &Description, broker: &Broker) {
     }
     // No condition: these are doubts about the configuration, and no work has failed.
     for warning in config.warnings() {
+        say!("  warning      {warning}");
+    }
+    // No condition: the work that needs a temporary file raises its own.
+    if let (Kept::InCluster { .. }, Some(warning)) = (kept, container::temporary_directory_warning(config)) {
         say!("  warning      {warning}");
     }
     for note in config.notes() {

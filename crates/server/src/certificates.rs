@@ -7,14 +7,17 @@ use ottla_outbound::{ClientVerifier, Expiry, Keystore, KeystoreError, Passwords,
 use rustls::{
     ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs::default_provider},
-    pki_types::{PrivateKeyDer, UnixTime},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
-    sign::SingleCertAndKey,
+    sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
 
 const KEYSTORE: &str = "ssl.keystore.location";
 const TRUSTSTORE: &str = "ssl.truststore.location";
+const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
+const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
+const AUTHORITIES: [&str; 2] = ["ssl.truststore.certificates", TRUSTSTORE];
 const PROTOCOLS: &str = "ssl.enabled.protocols";
 const SUITES: &str = "ssl.cipher.suites";
 
@@ -70,8 +73,7 @@ impl Certificates {
         let authorities = || {
             let missing =
                 "ssl.client.auth needs the file with the authorities that sign clients' certificates";
-            GivenStore::read(settings, &["ssl.truststore.certificates", TRUSTSTORE])?
-                .ok_or_else(|| Fault::new(TRUSTSTORE, missing))
+            GivenStore::read(settings, &AUTHORITIES)?.ok_or_else(|| Fault::new(TRUSTSTORE, missing))
         };
         Ok(Self {
             key: GivenStore::read(settings, &["ssl.keystore.key", "ssl.key.location", KEYSTORE])?
@@ -87,13 +89,8 @@ impl Certificates {
     /// # Errors
     /// If the key or a certificate is invalid, or if the settings leave no version or no cipher suite.
     pub fn open(&self, settings: &BrokerSettings) -> Result<Presented, Fault> {
-        let password = |name| settings.given(name).map(ToString::to_string).filter(|it| !it.is_empty());
-        let (of_store, of_key) = (password("ssl.keystore.password"), password("ssl.key.password"));
-        let key = self.key.private_key(Passwords { store: of_store.as_deref(), key: of_key.as_deref() })?;
-        let certified = self.chain.store.certify(&key, of_store.as_deref()).map_err(|error| match error {
-            KeystoreError::NoMatch | KeystoreError::UnusableKey => self.key.fault(error),
-            error => self.chain.fault(error),
-        })?;
+        let certified = self.certified(settings)?;
+        let of_store = password(settings, KEYSTORE_PASSWORD);
         if let Some(warning) = self.key.store.warning(&certified.cert, of_store.as_deref()) {
             // No condition: the listener works with the first key.
             tracing::warn!("{}: {warning}", self.key.setting);
@@ -102,7 +99,7 @@ impl Certificates {
         let provider = Arc::new(provider(settings)?);
         let verifier = match &self.authorities {
             Some(authorities) => authorities.verifier(
-                password("ssl.truststore.password").as_deref(),
+                password(settings, TRUSTSTORE_PASSWORD).as_deref(),
                 settings.client_certificates != "requested",
             )?,
             None => WebPkiClientVerifier::no_client_auth(),
@@ -118,6 +115,35 @@ impl Certificates {
         }
         Ok(Presented { config: Arc::new(config), expiry })
     }
+
+    fn certified(&self, settings: &BrokerSettings) -> Result<CertifiedKey, Fault> {
+        let (of_store, of_key) =
+            (password(settings, KEYSTORE_PASSWORD), password(settings, "ssl.key.password"));
+        let key = self.key.private_key(Passwords { store: of_store.as_deref(), key: of_key.as_deref() })?;
+        self.chain.store.certify(&key, of_store.as_deref()).map_err(|error| match error {
+            KeystoreError::NoMatch | KeystoreError::UnusableKey => self.key.fault(error),
+            error => self.chain.fault(error),
+        })
+    }
+}
+
+/// The certificate of a listener, and then its issuers and the authorities in its truststore.
+///
+/// # Errors
+/// If the listener could not start with these settings.
+pub fn known_certificates(settings: &BrokerSettings) -> Result<Vec<CertificateDer<'static>>, Fault> {
+    let mut all = Certificates::read(settings)?.certified(settings)?.cert;
+    // A listener that asks for no certificates also starts with an unusable truststore.
+    if let Ok(Some(given)) = GivenStore::read(settings, &AUTHORITIES) {
+        all.extend(
+            given.store.trusted(password(settings, TRUSTSTORE_PASSWORD).as_deref()).unwrap_or_default(),
+        );
+    }
+    Ok(all)
+}
+
+fn password(settings: &BrokerSettings, name: &str) -> Option<String> {
+    settings.given(name).map(ToString::to_string).filter(|it| !it.is_empty())
 }
 
 impl GivenStore {

@@ -17,7 +17,10 @@ pub use crate::config::http::{addresses, registry_addresses};
 use crate::{
     Error, Secured,
     causes::{HTTP_DEFAULT_PORT_TAKEN, HTTP_NOT_LISTENING},
-    config::{Config, http::AUTO},
+    config::{
+        Config,
+        http::{AUTO, REGISTRY_SECURITY, registry_listeners},
+    },
     listen::{bind_first, dialled},
     listener_security::requires_certificate_with_sasl,
 };
@@ -31,7 +34,7 @@ pub struct Http {
     pub address: Option<SocketAddr>,
     /// Its URL, or why it has none. `None` if it is off.
     pub description: Option<String>,
-    /// The URL of `registry.listen`, unless that is off.
+    /// The URLs of `registry.listen`, unless that is off.
     pub registry: Option<String>,
     pub(crate) registry_address: Option<SocketAddr>,
     /// How many file descriptors it may use.
@@ -47,26 +50,28 @@ pub(crate) fn start(
     conditions: &Conditions,
 ) -> Result<(Option<HttpServer>, Http), Error> {
     let settings = &config.settings.http;
+    let own_rule = |name| config.settings.given(name).map(|it| remote_access(&it.to_string()));
     let access = Access {
         hosts: config.advertise.iter().map(|it| &it.address.host).chain(&settings.hosts).cloned().collect(),
-        remote: match &*settings.security {
-            "none" => RemoteAccess::Open,
-            "password" => RemoteAccess::Password,
-            _ => RemoteAccess::Tls,
-        },
+        remote: remote_access(&settings.security),
+        metrics: own_rule("metrics.security"),
+        registry: own_rule(REGISTRY_SECURITY),
+        host_peers: config.image.as_ref().map(|image| image.host_peers.clone()).unwrap_or_default(),
         authenticates,
     };
-    let (main, registry) = (addresses(config)?, registry_addresses(config)?);
+    let main = addresses(config)?;
     let (mut http, mut bound) = (Http::default(), Vec::new());
-    // Applications depend on this address, and another registry there would give them other ids.
-    if let Some(wanted) = registry.last() {
+    // Applications depend on these addresses, and another registry there would give them other ids.
+    for registry in registry_listeners(config)? {
+        let Some(wanted) = registry.last() else { continue };
         let attempt = match bind(&registry) {
             Err(_) if settings.registry_listen == AUTO => bind(&[(wanted.ip(), 0).into()]),
             attempt => attempt,
         };
         let (listener, address) = attempt.map_err(|error| Error::ListenRegistry(*wanted, error))?;
-        http.registry_address = Some(dialled(address));
-        http.registry = Some(describe(*wanted, address, &access));
+        http.registry_address.get_or_insert(dialled(address));
+        let earlier = http.registry.map(|it| it + ", ").unwrap_or_default();
+        http.registry = Some(earlier + &describe(*wanted, address, &access, Port::Registry));
         bound.push((Port::Registry, listener));
     }
     let mut is_late = false;
@@ -75,7 +80,7 @@ pub(crate) fn start(
             Ok((listener, address)) => {
                 http.address = Some(address);
                 bound.push((Port::Main, listener));
-                describe(*wanted, address, &access)
+                describe(*wanted, address, &access, Port::Main)
             }
             Err(error) => {
                 let fault = format!("cannot listen on {}: {error}", settings.listen);
@@ -117,6 +122,14 @@ pub(crate) fn start(
         server.listen_later(Box::pin(bind_when_present(main, conditions.clone())));
     }
     Ok((Some(server), http))
+}
+
+fn remote_access(security: &str) -> RemoteAccess {
+    match security {
+        "none" => RemoteAccess::Open,
+        "password" => RemoteAccess::Password,
+        _ => RemoteAccess::Tls,
+    }
 }
 
 /// If a listener requires a certificate with each token, so does HTTP. `https` is the listener whose TLS the HTTP server uses.
@@ -166,10 +179,13 @@ fn bind(addresses: &[SocketAddr]) -> io::Result<(TcpListener, SocketAddr)> {
 }
 
 /// The URL of a listener, and who may use it.
-fn describe(wanted: SocketAddr, address: SocketAddr, access: &Access) -> String {
-    let note = match access.remote {
+fn describe(wanted: SocketAddr, address: SocketAddr, access: &Access, port: Port) -> String {
+    let note = match access.registry.filter(|_| port == Port::Registry).unwrap_or(access.remote) {
         _ if address.ip().is_loopback() && access.authenticates => " (asks for a user and a password)",
         _ if address.ip().is_loopback() => "",
+        RemoteAccess::Tls if port == Port::Registry => {
+            " (from elsewhere only with https and a user; see registry.security)"
+        }
         RemoteAccess::Tls => " (from elsewhere only with https and a user; see http.security)",
         RemoteAccess::Open if !access.authenticates => " (open to everyone who can reach this machine)",
         _ => " (passwords can cross the network in clear text)",

@@ -16,6 +16,7 @@ use ottla_storage::{
 };
 use tokio::{sync::Notify, time::timeout};
 
+pub use crate::certificates::known_certificates;
 use crate::{
     causes::CERTIFICATE_NOT_RELOADED,
     certificates::{Certificates, Fault, Presented},

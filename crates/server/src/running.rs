@@ -18,7 +18,7 @@ use ottla_http::HttpServer;
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, ServerConfig, subscription_topics};
 use ottla_lean::task::{JoinHandle, spawn, spawn_blocking, spawn_on};
 use ottla_mqtt::{Handover, Mqtt, MqttConfig};
-use ottla_network::{Network, NetworkConfig, runtime::RuntimeThread};
+use ottla_network::{ContainerName, Network, NetworkConfig, runtime::RuntimeThread};
 use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom, conditions::Conditions};
 use rustix::process::{Resource, getrlimit};
 use tokio::runtime::Handle;
@@ -142,10 +142,16 @@ impl Running {
                 .map_err(Error::System)?;
         }
         let advertised = config.advertise.iter().find(|advertised| advertised.listener.is_none());
+        let bound = kafka.iter().map(|it| it.0).collect();
         let kafka_config = ServerConfig {
             identity: Identity {
                 node_id: settings.node_id,
                 advertise: advertised.map(|it| (it.address.host.clone(), it.address.port)),
+                container_name: config
+                    .image
+                    .as_ref()
+                    .and_then(|_| ContainerName::in_docker(bound))
+                    .map(Arc::new),
             },
             fetch_sessions_max: settings.fetch_sessions_max as usize,
             connections_max_idle: settings.connections_max_idle,

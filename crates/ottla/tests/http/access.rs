@@ -83,6 +83,44 @@ fn other_names_and_origins_are_refused() {
 }
 
 #[test]
+fn a_refused_browser_gets_a_page_and_a_program_gets_json() {
+    let web = Web::start(&[]);
+    let get = |path, host, agent, accept| {
+        let mut response =
+            web.request("GET", path, &[("host", host), ("user-agent", agent), ("accept", accept)], &[]);
+        (response.status().as_u16(), response.body_mut().read_to_string().unwrap())
+    };
+    for (path, host, status, text) in [
+        ("/", "kafka.test:9080", 421, "OTTLA_SET_HTTP_HOSTS=kafka.test<"),
+        ("/", "a&b", 421, "OTTLA_SET_HTTP_HOSTS=NAME<"),
+        ("/api/v1/brokers/%3Cb%3E/memory", "localhost", 404, "&lt;b>"),
+    ] {
+        let page = get(path, host, "Mozilla/5.0", "text/html,*/*");
+        assert!(
+            page.0 == status && page.1.starts_with("<!doctype html>") && page.1.contains(text),
+            "{page:?}"
+        );
+        for (agent, accept) in [("Java/8", "text/html, image/gif"), ("Mozilla/5.0", "*/*")] {
+            let json = get(path, host, agent, accept);
+            assert!(json.0 == status && json.1.starts_with(r#"{"error":"#), "{json:?}");
+        }
+    }
+}
+
+#[test]
+fn each_port_of_an_open_registry_answers_to_service_names_and_serves_nothing_else() {
+    let mut web = Web::start(&["--registry", "127.0.0.1:0, localhost:0", "--set", "registry.security=none"]);
+    let status =
+        |web: &Web, path| web.request("GET", path, &[("host", "schemas:8081")], &[]).status().as_u16();
+    assert_eq!([BROKER, "/metrics", "/registry/subjects"].map(|path| status(&web, path)), [421; 3]);
+    let (first, second) = web.broker.line("registry").unwrap().split_once(", ").unwrap();
+    for url in [first.to_owned(), second.to_owned()] {
+        web.url = url;
+        assert_eq!(["/subjects", BROKER, "/metrics"].map(|path| status(&web, path)), [200, 404, 404]);
+    }
+}
+
+#[test]
 fn with_authentication_everything_but_health_and_files_needs_a_user() {
     let (dir, signed) = (dir(), rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
     fs::write(dir.path().join("broker.pem"), signed.cert.pem() + &signed.signing_key.serialize_pem())

@@ -15,6 +15,7 @@ mod mqtt;
 mod mqtt_devices;
 mod ordinary_use;
 mod output;
+mod own_broker;
 pub(crate) mod process;
 mod released_data;
 mod renewal;

@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use super::{Config, ConfigError};
 
 pub(crate) const REGISTRY_LISTEN: &str = "registry.listen";
-/// The value of that setting that accepts another port than the usual one.
+pub(crate) const REGISTRY_SECURITY: &str = "registry.security";
+/// The value of `registry.listen` that accepts another port than the usual one.
 pub(crate) const AUTO: &str = "auto";
 
 /// The addresses to try for `http.listen`, in order. None if it is off.
@@ -13,11 +14,16 @@ pub fn addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
     parse_address(config, "http.listen", &config.settings.http.listen, 9080)
 }
 
-/// The same for `registry.listen`.
+/// The same for all entries of `registry.listen`.
 pub fn registry_addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
+    Ok(registry_listeners(config)?.concat())
+}
+
+/// The addresses to try for each entry of `registry.listen`.
+pub(crate) fn registry_listeners(config: &Config) -> Result<Vec<Vec<SocketAddr>>, ConfigError> {
     match &*config.settings.http.registry_listen {
-        AUTO => Ok(vec![(Ipv4Addr::LOCALHOST, 8081).into()]),
-        text => parse_address(config, REGISTRY_LISTEN, text, 8081),
+        AUTO => Ok(vec![vec![(Ipv4Addr::LOCALHOST, 8081).into()]]),
+        list => list.split(',').map(|it| parse_address(config, REGISTRY_LISTEN, it.trim(), 8081)).collect(),
     }
 }
 

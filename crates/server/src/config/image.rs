@@ -31,7 +31,8 @@ pub struct Image {
 
 impl Image {
     /// Finds the image. `None` outside the images.
-    pub(super) fn find(machine: &impl Host) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn find(machine: &impl Host) -> Option<Self> {
         // Scripts on a host may keep the name of an image in this variable, so the values are not such names.
         let replaces_kafka = match variable(machine, IMAGE)?.as_str() {
             "inside-ottla" => false,
@@ -55,12 +56,14 @@ impl Image {
 
     /// The configuration file that applies without `--config`, if it exists.
     pub(super) fn file(&self, machine: &impl Host) -> Option<PathBuf> {
-        let path = Path::new(match self.replaces_kafka {
-            true => "/opt/kafka/config/server.properties",
-            false => "/etc/ottla/ottla.toml",
-        });
-        let is_missing = machine.read(path, 0).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-        (!is_missing).then(|| path.into())
+        let paths: &[&str] = match self.replaces_kafka {
+            // The start writes the first if it cannot write the second.
+            true => &["/dev/shm/ottla/server.properties", "/opt/kafka/config/server.properties"],
+            false => &["/etc/ottla/ottla.toml"],
+        };
+        let is_missing =
+            |path: &Path| machine.read(path, 0).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+        paths.iter().map(PathBuf::from).find(|path| !is_missing(path))
     }
 
     /// Whether a value from this place is a default of the image.

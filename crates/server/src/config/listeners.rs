@@ -37,6 +37,11 @@ impl Protocol {
         ("SASL_SSL", Self { tls: true, sasl: true }),
     ];
 
+    /// Kafka's name.
+    pub fn name(self) -> &'static str {
+        Self::ALL.iter().find(|(_, it)| *it == self).map_or("", |(name, _)| name)
+    }
+
     /// The protocol of a listener: the one that the map gives it, or else the one that it is named after.
     pub fn of_listener(name: &str, map: &str) -> Option<Self> {
         let mapped = map.split(',').filter_map(|pair| pair.split_once(':'));

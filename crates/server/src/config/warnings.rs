@@ -10,7 +10,7 @@ use ottla_engine::{
     settings::{BROKER, BrokerSettings, Brokers, Setting, SettingChange, SettingChanges, Value},
 };
 
-use super::{Config, Place, listeners::Protocol, values};
+use super::{Config, Place, http::REGISTRY_SECURITY, listeners::Protocol, values};
 
 /// The size of the header of a record batch.
 const BATCH_HEADER_BYTES: i64 = 61;
@@ -42,8 +42,17 @@ impl Config {
             all.filter(|(_, _, place)| self.references.iter().all(|it| it.place != **place)).flat_map(placed);
         all.chain(self.provider_warnings())
             .chain(self.unused_tls())
+            .chain(self.unused_registry_security())
             .chain(contradiction(&self.settings))
             .collect()
+    }
+
+    fn unused_registry_security(&self) -> Option<String> {
+        let place =
+            self.places.get(REGISTRY_SECURITY).filter(|_| self.settings.http.registry_listen == "off")?;
+        Some(format!(
+            "{place}: {REGISTRY_SECURITY} has no effect, because registry.listen is off. Set that to :8081"
+        ))
     }
 
     fn unused_tls(&self) -> Option<String> {

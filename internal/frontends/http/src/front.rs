@@ -21,7 +21,7 @@ use tokio::{net::TcpStream, sync::oneshot, task::LocalSet, time::timeout};
 
 use crate::{
     connection::{self, Answering},
-    guard::{Access, RemoteAccess},
+    guard::Access,
     peer::{Peer, Port},
     reply::{Answer, Error, Reply},
     request::parse_json,
@@ -101,8 +101,7 @@ async fn answer(routes: Arc<dyn FaultRoutes>, request: hyper::Request<Incoming>,
     let decoded = |part| percent_decode_str(part).decode_utf8_lossy().into_owned();
     let path = path.split('/').skip(1).map(decoded).collect();
     let (head, body) = request.into_parts();
-    let access = Access { hosts: Vec::new(), remote: RemoteAccess::Tls, authenticates: false };
-    access.admit(&head, peer.address.ip(), false)?;
+    Access::default().admit(&head, &peer)?;
     if head.uri.query().is_some_and(|query| !query.is_empty()) {
         return Err(Error::invalid("the routes of faults take no parameters in the URL"));
     }

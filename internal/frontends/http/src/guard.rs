@@ -10,12 +10,13 @@ use hyper::{
     http::{request::Parts, uri::Authority},
 };
 
-use crate::reply::Error;
+use crate::{peer::Peer, reply::Error};
 
 /// The requirements for clients on other machines (`http.security`).
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum RemoteAccess {
     /// A user, and TLS.
+    #[default]
     Tls,
     /// A user.
     Password,
@@ -24,52 +25,101 @@ pub enum RemoteAccess {
 }
 
 /// The rules that admit requests.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Access {
     /// The names of this machine, besides `localhost` and IP addresses.
     pub hosts: Vec<String>,
     pub remote: RemoteAccess,
+    /// Replaces `remote` for `/metrics`, and admits service names there.
+    pub metrics: Option<RemoteAccess>,
+    /// The same for the ports of the registry.
+    pub registry: Option<RemoteAccess>,
+    /// In a container, the source addresses of its host.
+    pub host_peers: Vec<IpAddr>,
     /// Whether a Kafka listener asks for authentication. Every client then needs a user.
     pub authenticates: bool,
 }
 
-impl Access {
-    /// Checks where a request comes from. Returns whether it needs a user.
-    pub(crate) fn admit(&self, request: &Parts, peer: IpAddr, has_tls: bool) -> Result<bool, Error> {
-        let host = header(&request.headers, "host").unwrap_or_default();
-        if !self.knows(host) {
-            return Err(Error::new(
+/// Why a request is not admitted.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Refusal {
+    /// With the header `Host`.
+    UnknownHost(String),
+    OtherOrigin,
+    /// With the narrowest setting that admits the request.
+    NeedsTls(&'static str),
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::UnknownHost(host) => Self::new(
                 StatusCode::MISDIRECTED_REQUEST,
                 format!(
                     "{host:?} is not a known name of this broker: use its IP address, or add the name to http.hosts"
                 ),
-            ));
+            ),
+            Refusal::OtherOrigin => Self::forbidden("pages of other sites may not use this API"),
+            Refusal::NeedsTls(setting) => Self::forbidden(format!(
+                "clients on other machines, or outside the container, need https and a user. \
+                 Set {setting}=password to do without TLS, or {setting}=none to do without both"
+            )),
+        }
+    }
+}
+
+impl Access {
+    /// Checks where a request comes from. Returns whether it needs a user.
+    pub(crate) fn admit(&self, request: &Parts, peer: &Peer) -> Result<bool, Refusal> {
+        let (setting, own_rule) = match request.uri.path() {
+            _ if peer.is_on_registry_port => ("registry.security", self.registry),
+            "/metrics" => ("metrics.security", self.metrics),
+            _ => ("http.security", None),
+        };
+        let source = peer.address.ip().to_canonical();
+        let host = header(&request.headers, "host").unwrap_or_default();
+        let is_accepted = |name: String| {
+            self.knows(&name) || (own_rule.is_some() && self.is_service_name(&name, &request.headers, source))
+        };
+        if !host_name(host).is_some_and(is_accepted) {
+            return Err(Refusal::UnknownHost(host.into()));
         }
         let is_link = request.method == Method::GET && request.uri.path() == "/";
         if is_from_other_origin(&request.headers, host) && !is_link {
-            return Err(Error::forbidden("pages of other sites may not use this API"));
+            return Err(Refusal::OtherOrigin);
         }
-        let remote = if peer.to_canonical().is_loopback() { RemoteAccess::Open } else { self.remote };
-        if remote == RemoteAccess::Tls && !has_tls {
-            return Err(Error::forbidden(
-                "clients on other machines, or outside the container, need https and a user. \
-                 Set http.security=password to do without TLS, or http.security=none to do without both",
-            ));
+        let remote = if source.is_loopback() { RemoteAccess::Open } else { own_rule.unwrap_or(self.remote) };
+        if remote == RemoteAccess::Tls && !peer.has_tls.get() {
+            return Err(Refusal::NeedsTls(setting));
         }
         Ok(self.authenticates || remote != RemoteAccess::Open)
     }
 
-    fn knows(&self, host: &str) -> bool {
-        let Ok(authority) = host.parse::<Authority>() else { return false };
-        let name = authority.host().trim_matches(['[', ']']);
-        name.parse::<IpAddr>().is_ok()
-            || self
-                .hosts
-                .iter()
-                .map(String::as_str)
-                .chain(["localhost"])
-                .any(|known| known.eq_ignore_ascii_case(name))
+    fn knows(&self, name: &str) -> bool {
+        let mut known = self.hosts.iter().map(String::as_str).chain(["localhost"]);
+        name.parse::<IpAddr>().is_ok() || known.any(|known| known.eq_ignore_ascii_case(name))
     }
+
+    /// The broker cannot know the aliases of its container. DNS rebinding needs both a public name and a browser.
+    ///
+    /// A page cannot remove `Origin` from a request that changes something. Some browsers let it replace `User-Agent`, so
+    /// every client on the operator's own machine counts as a browser.
+    fn is_service_name(&self, name: &str, headers: &HeaderMap, source: IpAddr) -> bool {
+        let may_be_public = name.contains('.') && !name.ends_with(".internal");
+        let is_operators_machine = source.is_loopback() || self.host_peers.contains(&source);
+        let may_be_browser = is_operators_machine || headers.contains_key("origin") || names_browser(headers);
+        !(may_be_public && may_be_browser)
+    }
+}
+
+/// The header `Host` without its port and brackets.
+pub(crate) fn host_name(host: &str) -> Option<String> {
+    Some(host.parse::<Authority>().ok()?.host().trim_matches(['[', ']']).into())
+}
+
+/// Whether `User-Agent` begins as that of every common browser does.
+pub(crate) fn names_browser(headers: &HeaderMap) -> bool {
+    header(headers, "user-agent").is_some_and(|it| it.starts_with("Mozilla/"))
 }
 
 /// Programs other than browsers send neither header.
@@ -90,11 +140,73 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 #[cfg(test)]
 mod tests {
     use super::{RemoteAccess::*, *};
+    use crate::peer::Port;
+
+    const NEIGHBOUR: &str = "192.0.2.2";
+    const HOST: &str = "192.0.2.1";
+
+    fn request(path: &str, headers: &[(&str, &str)]) -> Parts {
+        let request =
+            headers.iter().fold(hyper::Request::get(path), |request, it| request.header(it.0, it.1));
+        request.body(()).unwrap().into_parts().0
+    }
+
+    fn peer(source: &str, port: Port) -> Peer {
+        Peer::new((source.parse::<IpAddr>().unwrap(), 1).into(), port)
+    }
+
+    #[test]
+    fn the_metrics_and_the_registry_open_nothing_else() {
+        let admitted = |access: &Access, host| {
+            let main = ["/metrics", "/metrics/", "/", "/api/v1/topics", "/registry/subjects"];
+            let all = main.map(|path| (Port::Main, path)).into_iter().chain([(Port::Registry, "/subjects")]);
+            Vec::from_iter(all.filter_map(|(port, path)| {
+                Some((path, access.admit(&request(path, &[("host", host)]), &peer(NEIGHBOUR, port)).ok()?))
+            }))
+        };
+        for (access, expected) in [
+            (Access::default(), None),
+            (Access { metrics: Some(Tls), registry: Some(Tls), ..Access::default() }, None),
+            (Access { metrics: Some(Open), ..Access::default() }, Some(("/metrics", false))),
+            (Access { metrics: Some(Password), ..Access::default() }, Some(("/metrics", true))),
+            (Access { registry: Some(Open), ..Access::default() }, Some(("/subjects", false))),
+            (
+                Access { registry: Some(Open), authenticates: true, ..Access::default() },
+                Some(("/subjects", true)),
+            ),
+        ] {
+            for host in ["localhost", "any_alias:8081"] {
+                assert_eq!(admitted(&access, host), expected.as_slice(), "{host}: {access:?}");
+            }
+        }
+        assert_eq!(admitted(&Access { remote: Open, ..Access::default() }, "any_alias"), []);
+    }
+
+    #[test]
+    fn a_browser_cannot_reach_an_open_registry_by_a_public_name() {
+        let access =
+            Access { registry: Some(Open), host_peers: vec![HOST.parse().unwrap()], ..Access::default() };
+        let (program, browser) = (("user-agent", "Java/21"), ("user-agent", "Mozilla/5.0"));
+        for (host, source, header, expected) in [
+            ("schemas.example", NEIGHBOUR, program, true),
+            ("schemas.example", NEIGHBOUR, browser, false),
+            ("schemas.example", NEIGHBOUR, ("origin", "http://schemas.example"), false),
+            ("schemas.example", HOST, program, false),
+            ("schemas.example", "::ffff:127.0.0.1", program, false),
+            ("host.docker.internal:8081", HOST, program, true),
+            ("schemas", HOST, browser, true),
+            ("schemas", HOST, ("origin", "http://other.example"), false),
+            ("", NEIGHBOUR, program, false),
+        ] {
+            let outcome =
+                access.admit(&request("/subjects", &[("host", host), header]), &peer(source, Port::Registry));
+            assert_eq!(outcome.is_ok(), expected, "{host} from {source} with {header:?}");
+        }
+    }
 
     #[test]
     fn other_machines_need_what_the_setting_says() {
-        let request =
-            hyper::Request::get("/metrics").header("host", "[::1]:9080").body(()).unwrap().into_parts().0;
+        let request = request("/metrics", &[("host", "[::1]:9080")]);
         for (remote, authenticates, expected) in [
             (Tls, false, [Some(false), None, Some(true)]),
             (Password, false, [Some(false), Some(true), Some(true)]),
@@ -102,10 +214,12 @@ mod tests {
             (Tls, true, [Some(true), None, Some(true)]),
             (Open, true, [Some(true); 3]),
         ] {
-            let access = Access { hosts: Vec::new(), remote, authenticates };
+            let access = Access { remote, authenticates, ..Access::default() };
             let peers = [("::ffff:127.0.0.1", false), ("192.0.2.1", false), ("192.0.2.1", true)];
             assert_eq!(
-                peers.map(|(peer, tls)| access.admit(&request, peer.parse().unwrap(), tls).ok()),
+                peers.map(|(source, tls)| access
+                    .admit(&request, &Peer { has_tls: tls.into(), ..peer(source, Port::Main) })
+                    .ok()),
                 expected,
                 "{access:?}"
             );

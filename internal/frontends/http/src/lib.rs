@@ -5,6 +5,7 @@
 //! | `server`, `connection`, `long_poll`, `peer` | the thread, its listener and its connections |
 //! | `service` | the way of a request: health, admission, endpoint or file |
 //! | `guard`, `login`, `sessions` | the checks of host, origin, password and token; the sessions of the console |
+//! | `error_page` | a refusal as a page for browsers |
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `body`, `memory` | read a body, and take memory from the budget |
@@ -30,6 +31,7 @@ mod cluster;
 mod connection;
 mod console;
 mod endpoints;
+mod error_page;
 mod forward;
 mod front;
 mod guard;

@@ -53,7 +53,10 @@ impl Reply {
         let content_type = response.headers().get(header::CONTENT_TYPE).cloned();
         let content_type = content_type.unwrap_or(HeaderValue::from_static("text/plain"));
         let kept = |name: HeaderName| response.headers().get(&name).map(|value| (name, value.clone()));
-        let headers = [header::SET_COOKIE, header::WWW_AUTHENTICATE].into_iter().filter_map(kept).collect();
+        let headers = [header::SET_COOKIE, header::WWW_AUTHENTICATE, header::CONTENT_SECURITY_POLICY]
+            .into_iter()
+            .filter_map(kept)
+            .collect();
         Self {
             status: response.status(),
             content_type,
@@ -152,7 +155,9 @@ impl Reply {
         for (name, value) in always {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
-        response.headers_mut().extend(self.headers);
+        for (name, value) in self.headers {
+            response.headers_mut().insert(name, value);
+        }
         response
     }
 }

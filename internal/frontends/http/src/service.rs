@@ -18,7 +18,7 @@ use crate::{
     cluster::{PATIENCE, calls::Scope},
     console,
     endpoints::{Endpoint, Owner},
-    forward,
+    error_page, forward,
     guard::{Access, header},
     login::{self, TokenChecks, User},
     memory::reserve_response,
@@ -53,7 +53,11 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) async fn answer(&self, request: hyper::Request<Incoming>, peer: &Peer) -> Answer {
         let (head, body) = request.into_parts();
-        let failure = if registry::target(&head, peer).is_some() { registry::failure } else { Reply::from };
+        let failure = match registry::target(&head, peer) {
+            _ if error_page::is_wanted(&head) => error_page::of_error,
+            Some(_) => registry::failure,
+            None => Reply::from,
+        };
         self.route(&head, body, peer)
             .await
             .or_else(|error| Ok(login::challenge(self.tokens.of(peer), &head, failure(error))))
@@ -87,7 +91,10 @@ impl Service {
             _ => {}
         }
 
-        let needs_user = self.access.admit(head, peer.address.ip(), peer.has_tls.get())?;
+        let needs_user = match self.access.admit(head, peer) {
+            Err(refusal) if error_page::is_wanted(head) => return Ok(error_page::of_refusal(refusal)),
+            outcome => outcome?,
+        };
         let services = services?;
         // The files are the same for all brokers, and the login page is among them.
         if method == "GET"

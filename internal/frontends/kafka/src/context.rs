@@ -3,7 +3,7 @@
 use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, BrokerHandle, Topics, groups::Groups};
-use ottla_network::{Login, Passwords};
+use ottla_network::{ContainerName, Login, Passwords};
 use ottla_protocol::{ErrorCode, RequestHeader, Str, Uuid};
 use ottla_records::TopicId;
 use tokio::{sync::watch, time::Instant};
@@ -22,6 +22,8 @@ pub struct Identity {
     pub node_id: i32,
     /// The address to advertise. With `None`, it is the address to which the client connected.
     pub advertise: Option<(String, u16)>,
+    /// Replaces that default for other containers.
+    pub container_name: Option<Arc<ContainerName>>,
 }
 
 /// The context of the requests of one connection. A request that is answered later keeps a clone.
@@ -89,7 +91,23 @@ impl Context {
             None if self.session.is_from_host(self.peer.ip(), self.local.ip()) => {
                 ("localhost".into(), i32::from(self.local.port()))
             }
-            None => (self.local.ip().to_canonical().to_string().into(), i32::from(self.local.port())),
+            None => {
+                let name = self.session.container_name.get().map(ToString::to_string);
+                let host = name.unwrap_or_else(|| self.local.ip().to_canonical().to_string());
+                (host.into(), i32::from(self.local.port()))
+            }
+        }
+    }
+
+    /// Looks for a name, if [`advertised`](Self::advertised) would otherwise give a container's IP address.
+    pub(crate) async fn find_container_name(&self) {
+        if let Some(container) = &self.identity.container_name
+            && self.session.advertised().or(self.identity.advertise.as_ref()).is_none()
+            && !self.peer.ip().to_canonical().is_loopback()
+            && !self.session.is_from_host(self.peer.ip(), self.local.ip())
+            && let Some(name) = Box::pin(container.for_peer(self.local, self.peer.ip())).await
+        {
+            self.session.container_name.get_or_init(|| name);
         }
     }
 }

@@ -105,6 +105,10 @@ impl KafkaThread {
                 let stopped = pin!(async {
                     let _ = stopping.wait_for(|stop| *stop).await;
                 });
+                // A certificate that is valid for the IP address may lack the name.
+                if tls.is_none() {
+                    context.find_container_name().await;
+                }
                 connection::serve(socket, tls.as_deref(), &context, &limits, stopped).await;
                 if context.session.has_share_sessions.get() {
                     context.share_sessions.close_of(context.peer);

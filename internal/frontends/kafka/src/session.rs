@@ -5,7 +5,7 @@
 //! ends.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     future::pending,
     net::IpAddr,
     rc::Rc,
@@ -94,6 +94,8 @@ pub(crate) struct Session {
     pub(crate) stores_late_batches: Cell<bool>,
     /// The zone in the latest client id, or else that of the client's network.
     pub(crate) named_zone: RefCell<Option<Rc<str>>>,
+    /// The name of the broker's container, if the client can resolve it.
+    pub(crate) container_name: OnceCell<Arc<str>>,
 }
 
 /// The outcome of a message of the client.
@@ -125,6 +127,7 @@ impl Session {
             finds_leaders: Cell::new(false),
             stores_late_batches: Cell::new(false),
             named_zone: RefCell::new(None),
+            container_name: OnceCell::new(),
             early_requests: Cell::new(0),
             probation: probation.map(Arc::new),
         }

@@ -5,6 +5,7 @@
 //! | `threads` | [`Network`]: starts the threads, and runs each protocol on them |
 //! | `thread` | [`NetworkThread`]: the services that a protocol gets on its thread |
 //! | `accept`, `sockets`, `connection_limits` | accept connections, within the limits |
+//! | `container_name`, `dns` | the name under which another container reaches this one |
 //! | `gate` | listeners that refuse connections for a while |
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
@@ -19,6 +20,8 @@
 mod accept;
 mod causes;
 mod connection_limits;
+mod container_name;
+mod dns;
 mod frame_memory;
 mod gate;
 mod passwords;
@@ -37,6 +40,7 @@ mod when_woken;
 
 pub use accept::{Accepted, Incoming, Listener};
 pub use connection_limits::{ConnectionLimits, OpenConnection};
+pub use container_name::ContainerName;
 pub use frame_memory::{
     Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
 };

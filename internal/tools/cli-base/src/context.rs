@@ -12,7 +12,9 @@ use crate::{
     failure::{Exit, Failure, Result},
     home,
     jaas::{self, JAAS},
-    oauth, position, profile, profile_file, properties_file,
+    oauth,
+    own_broker::OwnBroker,
+    position, profile, profile_file, properties_file,
     table::{Format, Table},
     terminal::{self, quoted},
     tls::{OF_STORES, Stores},
@@ -68,15 +70,34 @@ pub struct Context {
     /// Whether the command ignores that profile only because the user gave an address.
     has_only_address: bool,
     given: ClientProperties,
+    own_broker: Option<OwnBroker>,
     exit: Cell<Exit>,
 }
 
 impl Context {
-    /// Reads the profile and the file of properties.
+    /// Reads the profile and the file of properties. In a container, the default is the container's broker.
     pub fn new(options: &Options) -> Result<Self> {
-        let variable = |name| env::var(name).ok().filter(|value| !value.is_empty() && !options.is_one_of_two);
+        let mut context = Self::without_own_broker(options)?;
+        let has_profile = options.profile().is_some() || context.current_profile.is_some();
+        let has_address = context.property(BOOTSTRAP).or(context.property(BROKER_LIST)).is_some();
+        if options.is_one_of_two || has_profile || has_address {
+            return Ok(context);
+        }
+        let given =
+            context.given.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
+        context.own_broker = OwnBroker::find(&Vec::from_iter(given));
+        if let Some(own) = &context.own_broker {
+            context.seeds = vec![own.seed.clone()];
+            context.given.layers.insert(0, own.properties.iter().cloned().collect());
+        }
+        Ok(context)
+    }
+
+    /// The same for a command that lends its login to others, and so must not take one from the broker's configuration.
+    pub fn without_own_broker(options: &Options) -> Result<Self> {
+        let variable = |name| options.variable(name);
         let bootstrap = |value: Option<String>| Vec::from_iter(value.map(|it| (BOOTSTRAP.to_owned(), it)));
-        let profile = options.profile.clone().or_else(|| variable("OTTLA_PROFILE"));
+        let profile = options.profile();
         // The current profile's password must not go to another cluster, or mix with another user's file.
         let names_cluster = options.is_one_of_two
             || options.properties.is_some()
@@ -113,6 +134,7 @@ impl Context {
             current_profile,
             has_only_address,
             given: ClientProperties { layers },
+            own_broker: None,
             exit: Cell::new(Exit::Success),
         })
     }
@@ -165,7 +187,9 @@ impl Context {
 
     /// A client that has not connected yet. The user's properties replace `defaults`, and `flags` replace both.
     pub fn client(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
-        Ok(KafkaBuilder::from(self.config(defaults, flags)?).check_cluster_id(true).build()?)
+        let builder = KafkaBuilder::from(self.config(defaults, flags)?).check_cluster_id(true);
+        let dialer = self.own_broker.as_ref().and_then(OwnBroker::dialer);
+        Ok(dialer.into_iter().fold(builder, KafkaBuilder::dialer).build()?)
     }
 
     /// The settings of [`Context::client`].
@@ -183,7 +207,8 @@ impl Context {
         let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
         let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
         let config = login.into_iter().fold(config, Config::with_sasl);
-        Ok(tls_extension::extend(config, Arc::new(Stores::of(&self.given))))
+        let certificates = self.own_broker.as_ref().map(|it| it.certificates.clone()).unwrap_or_default();
+        Ok(tls_extension::extend(config, Arc::new(Stores::of(&self.given, certificates))))
     }
 
     /// Like [`Context::client`], and waits for a broker. It fails early if nothing listens, unless the user has set a
@@ -210,7 +235,10 @@ impl Context {
 
     /// Reports a failure. The first one decides the exit code.
     pub fn fail(&self, failure: Failure) {
-        let hint = failure.is_refused_login().then(|| self.unused_profile_hint()).flatten();
+        let hint = failure
+            .is_refused_login()
+            .then(|| self.own_login_hint().or_else(|| self.unused_profile_hint()))
+            .flatten();
         let exit = hint.into_iter().fold(failure, Failure::hint).report();
         if self.exit() == Exit::Success {
             self.exit.set(exit);
@@ -244,6 +272,15 @@ impl Context {
         }
     }
 
+    fn own_login_hint(&self) -> Option<String> {
+        let (_, user) =
+            self.own_broker.as_ref()?.properties.iter().find(|(name, _)| name == "sasl.username")?;
+        Some(format!(
+            "The command logged in as {user}, with the password in the broker's configuration. For another login, add \
+             -X sasl.username=NAME -X sasl.password=PASSWORD."
+        ))
+    }
+
     async fn nothing_listens(&self) -> Option<Failure> {
         tokio::time::sleep(START_TIME).await;
         let mut errors = Vec::new();
@@ -271,6 +308,14 @@ impl Options {
         output: Format,
     ) -> Self {
         Self { bootstrap, profile, properties, property: Vec::new(), timeout, output, is_one_of_two: true }
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        env::var(name).ok().filter(|value| !value.is_empty() && !self.is_one_of_two)
+    }
+
+    fn profile(&self) -> Option<String> {
+        self.profile.clone().or_else(|| self.variable("OTTLA_PROFILE"))
     }
 
     fn cluster_flags(&self) -> String {

@@ -5,7 +5,7 @@
 //! the crate that polls it. So a loop over records must be an ordinary function, or return a boxed future.
 //!
 //! Modules:
-//! - `context` connects to a cluster, with a `profile` or a `properties_file`, `tls` and `oauth`.
+//! - `context` connects to a cluster, with a `profile` or a `properties_file`, `tls` and `oauth`. In a container, the default is its `own_broker`.
 //! - `table`, `terminal` and `failure` print results and errors.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
@@ -23,6 +23,7 @@ mod json_record;
 pub mod lookup;
 mod oauth;
 pub mod operator;
+pub mod own_broker;
 pub mod position;
 pub mod produce;
 mod profile;

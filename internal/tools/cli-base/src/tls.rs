@@ -29,16 +29,19 @@ pub(crate) const OF_STORES: [&str; 4] =
 pub(crate) struct Stores {
     keystore_password: Option<String>,
     truststore_password: Option<String>,
+    /// The certificate of the container's own broker, and then the authorities that it knows.
+    of_own_broker: Vec<CertificateDer<'static>>,
 }
 
 impl Stores {
-    pub(crate) fn of(given: &ClientProperties) -> Self {
+    pub(crate) fn of(given: &ClientProperties, of_own_broker: Vec<CertificateDer<'static>>) -> Self {
         // Java removes the spaces around these passwords too.
         let password =
             |name| given.property(name).map(str::trim).filter(|it| !it.is_empty()).map(String::from);
         Self {
             keystore_password: password(KEYSTORE_PASSWORD),
             truststore_password: password(TRUSTSTORE_PASSWORD),
+            of_own_broker,
         }
     }
 }
@@ -65,10 +68,11 @@ impl TlsExtension for Stores {
 
     fn verifier(
         &self,
-        trusted: Vec<CertificateDer<'static>>,
+        mut trusted: Vec<CertificateDer<'static>>,
         verify_name: bool,
     ) -> Arc<dyn ServerCertVerifier> {
-        Arc::new(ServerVerifier::new(trusted, verify_name))
+        trusted.extend_from_slice(&self.of_own_broker);
+        Arc::new(ServerVerifier::new(trusted, verify_name).pinning(self.of_own_broker.first().cloned()))
     }
 }
 

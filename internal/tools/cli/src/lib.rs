@@ -31,7 +31,9 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use futures_util::FutureExt;
 use ottla_cli_base::{consume, context, failure, interrupt, lookup, operator, produce, table};
-pub use ottla_cli_base::{home, position, profile_file, properties, properties_file, terminal, text};
+pub use ottla_cli_base::{
+    home, own_broker, position, profile_file, properties, properties_file, terminal, text,
+};
 use ottla_lean::task::spawn_on;
 
 #[cfg(feature = "fuzzing")]

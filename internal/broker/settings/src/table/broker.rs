@@ -646,6 +646,9 @@ pub static BROKER: &[Setting] = &[
          broker. When it is used up, the broker stops reading from its connections. \
          With less than 512 MiB for the process, the default is [lower](../run/operating.md#memory).",
     ),
+    Setting::new("metrics.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "none"])).doc(
+        "Replaces `http.security` for `/metrics`, which then also answers to [service names](../run/http.md#open-only-the-metrics-or-the-registry).",
+    ),
     broker("mqtt.events.topic", Kind::String, "").doc(
         "The topic that gets a record for each [connect and disconnect](../use/mqtt-devices.md#record-connects-and-disconnects) of an MQTT client.",
     ),
@@ -666,8 +669,12 @@ pub static BROKER: &[Setting] = &[
          `https://panel.example`, separated by commas. `*` allows all.",
     ),
     broker("registry.listen", Kind::String, "off").doc(
-        "A further IP address and port for the [schema registry](../use/schemas.md), or `off`. The registry is always below \
+        "Further IP addresses and ports for the [schema registry](../use/schemas.md), separated by commas, or `off`. The registry is always below \
          `/registry` on the port of `http.listen`. `--registry` sets this to `127.0.0.1:8081`. `auto` takes a free port if that one is in use.",
+    ),
+    Setting::new("registry.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "none"])).doc(
+        "Replaces `http.security` on the ports of `registry.listen`, which then also answer to \
+         [service names](../run/http.md#open-only-the-metrics-or-the-registry).",
     ),
     Setting::new("schema.registry.url", Kind::Password, None).doc(
         "Another schema registry, through which the console decodes records instead of the broker's own. The URL may \

@@ -34,6 +34,8 @@ const CLIENT_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
 pub struct ServerVerifier {
     trust: Trust,
     checks_name: bool,
+    /// A certificate that is valid for every name.
+    pinned: Option<CertificateDer<'static>>,
     /// Java compares the host with the last CN, and libpq with the first.
     refuses_several_common_names: bool,
 }
@@ -53,7 +55,12 @@ pub struct ClientVerifier {
 impl ServerVerifier {
     /// Skips unusable certificates. `checks_name` is false only if the user has turned that check off.
     pub fn new(trusted: Vec<CertificateDer<'static>>, checks_name: bool) -> Self {
-        Self { trust: Trust::new(trusted), checks_name, refuses_several_common_names: false }
+        Self { trust: Trust::new(trusted), checks_name, pinned: None, refuses_several_common_names: false }
+    }
+
+    /// Skips the check of the name for exactly this certificate, which must be among the trusted ones.
+    pub fn pinning(self, pinned: Option<CertificateDer<'static>>) -> Self {
+        Self { pinned, ..self }
     }
 
     /// The same with the stricter rules of libpq: a trusted certificate counts only while it is valid, and a server's own one only
@@ -210,7 +217,8 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.trust.verify(certificate, issuers, Peer::Server(self.checks_name.then_some(name)), now)?;
+        let checks_name = self.checks_name && self.pinned.as_deref() != Some(&**certificate);
+        self.trust.verify(certificate, issuers, Peer::Server(checks_name.then_some(name)), now)?;
         let is_ambiguous = |it: Certificate<'_>| {
             !it.has_alternative_names() && it.common_names().is_some_and(|it| it.len() > 1)
         };

@@ -1,0 +1,41 @@
+//! Advice for a container whose user or read-only root keeps the broker from writing.
+
+use std::{env, fs, path::Path};
+
+use ottla_cli::terminal::quoted;
+use ottla_server::config::Config;
+use rustix::{
+    fs::{Access, access},
+    io::Errno,
+    process::{getgid, getuid},
+};
+
+/// How to make the data directory writable. `None` if it is, and so is everything directly in it.
+pub fn data_advice(data: &Path) -> Option<String> {
+    let nearest = data.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+    let entries = fs::read_dir(data).into_iter().flatten().flatten().map(|it| it.path());
+    let mut paths = [nearest.into()].into_iter().chain(entries.filter(|it| !it.ends_with("lost+found")));
+    let (user, group) = (getuid().as_raw(), getgid().as_raw());
+    let data = data.display().to_string();
+    let data = quoted(&data);
+    let mount = format!("Mount a writable volume at {data}");
+    paths.find_map(|path| match access(&path, Access::WRITE_OK) {
+        Err(Errno::ROFS) => Some(format!("{mount}, as with `-v ottla:{data}`.")),
+        Err(Errno::ACCESS) => Some(format!(
+            "The container runs as {user}:{group}, who cannot write to {}. {mount}: give its files to this user with \
+             `chown -R {user}:{group}`, or run the container as their owner with --user. In Kubernetes, set fsGroup.",
+            path.display()
+        )),
+        _ => None,
+    })
+}
+
+/// For a broker of a cluster, which has no data directory for its temporary files.
+pub fn temporary_directory_warning(config: &Config) -> Option<String> {
+    let dir = env::temp_dir();
+    let error = config.image.as_ref().and_then(|_| access(&dir, Access::WRITE_OK).err())?;
+    let dir = dir.display();
+    Some(format!(
+        "cannot write temporary files to {dir}: {error}. Mount a volume there, or add `--tmpfs {dir}`"
+    ))
+}
