@@ -20,6 +20,8 @@ configs:
     content: |
       # The console at http://localhost:9080 is as open as the broker.
       "http.security" = "none"
+      # Other services use http://ottla:9080/metrics, and the schema registry at http://ottla:9080/registry.
+      "http.hosts" = ["ottla"]
 
       [topics.orders]
       partitions = 6

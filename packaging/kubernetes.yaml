@@ -1,4 +1,4 @@
-# One broker with a volume. Clients in the namespace connect to ottla:9092, without authentication. See docs/start/install.md.
+# One broker with a volume. Clients in the namespace connect to ottla:9092, without authentication. See docs/start/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,10 +6,14 @@ metadata:
 spec:
   selector:
     app.kubernetes.io/name: ottla
+    # If somebody scales the broker, the new pods have other topics. Clients must not reach them.
+    statefulset.kubernetes.io/pod-name: ottla-0
   ports:
     - { name: kafka, port: 9092, targetPort: kafka }
+    - { name: http, port: 9080, targetPort: http }
+    - { name: registry, port: 8081, targetPort: registry }
 ---
-# Gives the pod the name that the broker advertises.
+# Gives the pod a name of its own.
 apiVersion: v1
 kind: Service
 metadata:
@@ -59,13 +63,25 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }
+            # The Service keeps its IP address when the pod is replaced.
             - name: OTTLA_SET_ADVERTISE
-              value: ottla-0.ottla-headless.$(NAMESPACE).svc:9092
+              value: ottla.$(NAMESPACE).svc:9092
+            - name: OTTLA_SET_HTTP_HOSTS
+              value: ottla-0.ottla-headless.$(NAMESPACE).svc
+            # With `none`, every pod can scrape http://ottla:9080/metrics.
+            - name: OTTLA_SET_METRICS_SECURITY
+              value: tls
+            # With `none`, every pod can use the schema registry at http://ottla:8081.
+            - name: OTTLA_SET_REGISTRY_SECURITY
+              value: tls
+            - name: OTTLA_SET_REGISTRY_LISTEN
+              value: ":8081"
             - name: OTTLA_SET_MEMORY
               value: 256MiB
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 9080 }
+            - { name: registry, containerPort: 8081 }
           # The limit also counts the page cache, so keep it well above OTTLA_SET_MEMORY.
           resources:
             requests: { cpu: 100m, memory: 512Mi }

@@ -13,6 +13,9 @@ image:
 # The name of the Service, and the beginning of all other names. The default is RELEASE-ottla, or RELEASE if that contains "ottla".
 fullnameOverride: ""
 clusterDomain: cluster.local
+# The name that a single broker advertises: `service` or `pod`. The Service keeps its IP address when the pod is replaced.
+# The default is `service`, but `pod` with tlsSecret, because the certificate may lack NAME.NAMESPACE.svc.
+advertise: ""
 
 # Both take Mi or Gi.
 memory:

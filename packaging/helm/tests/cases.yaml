@@ -2,11 +2,17 @@
 single:
   values: {}
   settings:
-    advertise: INTERNAL://ottla-0.ottla-headless.123.svc:9092
+    advertise: INTERNAL://ottla.123.svc:9092
     data: /var/lib/ottla
     http.security: none
     memory.budget: 268435456
     node.id: 0
+pod:
+  values: { advertise: pod }
+  settings: { advertise: "INTERNAL://ottla-0.ottla-headless.123.svc:9092" }
+tls-with-service:
+  values: { advertise: service, tlsSecret: { name: tls } }
+  settings: { advertise: "INTERNAL://ottla.123.svc:9092" }
 text:
   values:
     fullnameOverride: "no"
@@ -32,6 +38,7 @@ text:
       super.users: ["User:CN=a,O=b", "User:c"]
     topics: { orders.eu: { retention.ms: 604800000, cleanup.policy: [compact, delete] } }
   settings:
+    advertise: INTERNAL://no-0.no-headless.123.svc:9092
     sasl.oauthbearer.expected.issuer: *text
     auto.create.topics.enable: false
     log.retention.bytes: 9007199254740991

@@ -25,3 +25,4 @@ given twice: { settings: { num.partitions: 1, num: { partitions: 2 } } }
 put this number in quotes: { topics: { a: { retention.ms: 9007199254740993 } } }
 is a setting: { env: { OTTLA_SET_MEMORY: 1GiB } }
 already sets this variable: { env: { TMPDIR: /a } }
+needs its own name: { advertise: service, cluster: { enabled: true, database: { urlSecret: { name: postgres } } } }

@@ -61,7 +61,7 @@
   {{- $bucketNames := .Values.cluster.enabled | ternary
     (list "OTTLA_SET_CLUSTER_BUCKET" "OTTLA_SET_CLUSTER_BUCKET_INSTANCE_ROLE")
     (list "OTTLA_SET_BUCKET_URL" "OTTLA_SET_BUCKET_INSTANCE_ROLE") -}}
-  {{- $advertise := printf "INTERNAL://$(POD_NAME).%s:9092" (include "ottla.podDomain" .) -}}
+  {{- $advertise := printf "INTERNAL://%s:9092" (include "ottla.advertisedHost" .) -}}
   {{- with .Values.external.host -}}
     {{- $advertise = printf "%s,EXTERNAL://%s:%d" $advertise (replace "{id}" "$(OTTLA_SET_NODE_ID)" .) (int $.Values.external.port) -}}
   {{- end -}}

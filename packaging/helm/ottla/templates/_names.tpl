@@ -8,6 +8,18 @@
   {{- include "ottla.name" . }}-headless.{{ .Release.Namespace }}.svc
 {{- end -}}
 
+{{/* Kubernetes replaces $(POD_NAME). */}}
+{{- define "ottla.advertisedHost" -}}
+  {{- $default := or .Values.cluster.enabled .Values.tlsSecret.name | empty | ternary "service" "pod" -}}
+  {{- if eq (.Values.advertise | default $default) "pod" -}}
+    $(POD_NAME).{{ include "ottla.podDomain" . }}
+  {{- else if .Values.cluster.enabled -}}
+    {{- fail "advertise: each broker of a cluster needs its own name, so remove this value" -}}
+  {{- else -}}
+    {{- include "ottla.name" . }}.{{ .Release.Namespace }}.svc
+  {{- end -}}
+{{- end -}}
+
 {{- define "ottla.brokers" -}}
   {{- .Values.cluster.enabled | ternary .Values.cluster.brokers 1 | int -}}
 {{- end -}}

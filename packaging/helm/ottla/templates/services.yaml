@@ -10,7 +10,7 @@ spec:
     - { name: registry, port: 8081, targetPort: registry }
     {{- end }}
 ---
-# Gives each pod the name that its broker advertises.
+# Gives each pod a name of its own, which the brokers of a cluster advertise.
 apiVersion: v1
 kind: Service
 metadata: {{- include "ottla.metadata" (list . "-headless") | nindent 2 }}
