@@ -14,7 +14,7 @@ use crate::{
     client_metrics::ClientMetricsSettings,
     error::Scope,
     group::{self, OwnGroupSettings},
-    table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::FOREIGN},
+    table::{BROKER, CLIENT_METRICS, GROUP, Setting, TIMESTAMP_DIFFERENCE, TOPIC, foreign::FOREIGN},
     topic::{self, TopicSettings},
     value::{Kind, Source, Value, Values},
 };
@@ -69,19 +69,21 @@ pub fn describe_topic_with<'a>(
         // another cluster, such as MirrorMaker 2, leave out read-only ones.
         let (given, read_only) = (topic.given(setting.name), topic::ORDER_SETTINGS.contains(&setting.name));
         // Kafka 4.3 does not have these either.
-        let is_newer = [
+        let is_extra = [
             DEAD_LETTERS_ENABLE,
             DELETION_PROTECTION,
             SCHEDULE_KEEP_PARTITION,
             SCHEDULE_TARGET,
+            TIMESTAMP_DIFFERENCE,
             WAIT_FOR_QUEUES,
             topic::DECOMPRESSED_MAX,
+            "message.format.version",
             "remote.copy.lag.bytes",
             "remote.copy.lag.ms",
         ]
         .contains(&setting.name)
             || VALIDATION_SETTINGS.contains(&setting.name);
-        (given.is_some() || (!read_only && (!is_newer || is_named(setting.name)))).then(|| Described {
+        (given.is_some() || (!read_only && (!is_extra || is_named(setting.name)))).then(|| Described {
             read_only,
             ..describe(setting, Source::DynamicTopicConfig, given, &values, broker)
         })

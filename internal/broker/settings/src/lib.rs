@@ -67,8 +67,11 @@ pub use queues::{
     WAIT_FOR_QUEUES,
 };
 pub use start_rule::StartRule;
-pub use table::{BROKER, CLIENT_METRICS, DELETION_PROTECTION, GROUP, Setting, TOPIC, foreign::KAFKA_NAMES};
+pub use table::{
+    BROKER, CLIENT_METRICS, DELETION_PROTECTION, GROUP, Setting, TIMESTAMP_DIFFERENCE, TOPIC,
+    foreign::KAFKA_NAMES,
+};
 pub use tiering::TIERING_ENABLE;
-pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};
+pub use topic::{EffectiveTopicSettings, SEGMENT_BYTES_MIN, TopicSettings, topic_default};
 pub use validation::{SubjectStrategy, VALIDATION_SETTINGS, Validation};
 pub use value::{Kind, Secret, Source, Valid, Value};

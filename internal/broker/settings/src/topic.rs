@@ -10,7 +10,7 @@ use crate::{
     broker::BrokerSettings,
     change::{ENTRY_BYTES, Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
-    table::{BROKER, Setting, TOPIC},
+    table::{BROKER, Setting, TIMESTAMP_DIFFERENCE, TOPIC},
     tiering::{self, DELETE_ON_DISABLE, LOCAL_BYTES, LOCAL_MS, TIERING_ENABLE, TieringChange},
     validation::{VALIDATION_SETTINGS, Validation},
     value::{Value, Values},
@@ -19,6 +19,10 @@ use crate::{
 /// The settings by which an ordered topic and its view name each other. They never change.
 pub(crate) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];
 pub(crate) const DECOMPRESSED_MAX: &str = "max.decompressed.message.bytes";
+/// A lower `segment.bytes` counts as this, which is Kafka 4's minimum. Otherwise each batch could take three files.
+pub const SEGMENT_BYTES_MIN: u32 = 1 << 20;
+const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
+const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 
 /// The given settings of a topic, already checked.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -243,7 +247,7 @@ impl TopicSettings {
         let limit = |name| u64::try_from(values.number::<i64>(name)).ok().filter(|_| deletes_old_records);
         let append_time = values.has("message.timestamp.type", "LogAppendTime");
         EffectiveTopicSettings {
-            segment_bytes: values.number("segment.bytes"),
+            segment_bytes: SEGMENT_BYTES_MIN.max(values.number("segment.bytes")),
             segment_ms: values.number("segment.ms"),
             segment_jitter_ms: values.number("segment.jitter.ms"),
             index_interval_bytes: values.number("index.interval.bytes"),
@@ -253,8 +257,8 @@ impl TopicSettings {
                 .min(values.number("max.message.bytes")),
             downconversion: values.boolean("message.downconversion.enable"),
             timestamp_type: if append_time { TimestampType::AppendTime } else { TimestampType::CreateTime },
-            timestamp_before_max_ms: values.number("message.timestamp.before.max.ms"),
-            timestamp_after_max_ms: values.number("message.timestamp.after.max.ms"),
+            timestamp_before_max_ms: values.timestamp_limit_ms(TIMESTAMP_BEFORE),
+            timestamp_after_max_ms: values.timestamp_limit_ms(TIMESTAMP_AFTER),
             compaction: values.is_compacted().then(|| values.compaction()),
             tiering: tiering::of(&values).filter(|_| !values.is_compacted()),
             retention_bytes: limit("retention.bytes"),
@@ -426,6 +430,14 @@ impl Resolved<'_> {
         self.has("cleanup.policy", "compact") && self.topic.viewed_name().is_none()
     }
 
+    /// As in Kafka 3.9, the limit for both directions applies to a direction that is unlimited.
+    fn timestamp_limit_ms(&self, direction: &'static str) -> i64 {
+        match (self.number(direction), self.value(TIMESTAMP_DIFFERENCE)) {
+            (i64::MAX, Some(Value::Number(both))) => both,
+            (own, _) => own,
+        }
+    }
+
     fn compaction(&self) -> Compaction {
         let millis = |name| Duration::from_millis(self.number(name));
         Compaction {
@@ -455,7 +467,12 @@ impl Values for Resolved<'_> {
     fn value(&self, name: &'static str) -> Option<Value> {
         let setting = Setting::find(TOPIC, name)?;
         let given = self.topic.given(name).cloned();
-        given.or_else(|| Some(from_broker(setting, self.broker)?.1)).or_else(|| setting.default_value())
+        given.or_else(|| Some(from_broker(setting, self.broker)?.1)).or_else(|| match name {
+            TIMESTAMP_BEFORE | TIMESTAMP_AFTER => {
+                self.value(TIMESTAMP_DIFFERENCE).or_else(|| setting.default_value())
+            }
+            _ => setting.default_value(),
+        })
     }
 }
 
@@ -525,13 +542,45 @@ mod tests {
     }
 
     #[test]
+    fn values_of_kafka_3_are_shown_as_given_and_make_no_tiny_segments() {
+        let given = [
+            ("flush.messages", "0"),
+            ("message.format.version", "2.8"),
+            (TIMESTAMP_DIFFERENCE, "5"),
+            ("segment.bytes", "14"),
+            ("segment.index.bytes", "0"),
+        ];
+        let (own, broker) = (topic(&given), broker(&[("log.segment.bytes", "1000")]));
+        for (name, text) in given {
+            let shown = crate::describe_topic(&own, &broker).find(|it| it.name == name).unwrap();
+            assert_eq!(shown.value.as_deref(), Some(text), "{name}");
+        }
+        assert_eq!([own, topic(&[])].map(|it| it.resolve(&broker).segment_bytes), [1 << 20; 2]);
+    }
+
+    #[test]
+    fn the_timestamp_difference_limits_each_direction_that_has_no_limit_of_its_own() {
+        let (day, unlimited) = ((TIMESTAMP_DIFFERENCE, "86400000"), &*i64::MAX.to_string());
+        let for_all = ("log.message.timestamp.difference.max.ms", "7");
+        for (of_topic, of_broker, expected) in [
+            (&[day][..], &[][..], [86_400_000; 2]),
+            (&[], &[for_all], [7; 2]),
+            (&[day], &[for_all], [86_400_000; 2]),
+            (&[(TIMESTAMP_BEFORE, "9")], &[for_all], [9, 7]),
+            (&[day], &[("log.message.timestamp.after.max.ms", "9")], [86_400_000, 9]),
+            (&[day, (TIMESTAMP_AFTER, unlimited)], &[], [86_400_000; 2]),
+            (&[(TIMESTAMP_DIFFERENCE, unlimited)], &[for_all], [i64::MAX; 2]),
+        ] {
+            let effective = topic(of_topic).resolve(&broker(of_broker));
+            let limits = [effective.timestamp_before_max_ms, effective.timestamp_after_max_ms];
+            assert_eq!(limits, expected, "{of_topic:?} {of_broker:?}");
+        }
+    }
+
+    #[test]
     fn values_that_kafka_refuses_are_refused() {
         for (name, text, message) in [
-            (
-                "segment.bytes",
-                Some("10"),
-                "invalid value \"10\" for segment.bytes: must be at least 1048576 (1 MiB)",
-            ),
+            ("segment.bytes", Some("10"), "invalid value \"10\" for segment.bytes: must be at least 14"),
             (
                 "segment.bytes",
                 Some("abc"),

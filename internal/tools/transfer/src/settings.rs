@@ -1,14 +1,18 @@
 //! Which settings a topic takes along.
 
 use ottla_engine::settings::{
-    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, TIERING_ENABLE,
-    TOPIC, TopicSettings, VALIDATION_SETTINGS, WAIT_FOR_QUEUES, topic_default,
+    BrokerSettings, DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET,
+    SEGMENT_BYTES_MIN, TIERING_ENABLE, TIMESTAMP_DIFFERENCE, TOPIC, TopicSettings, VALIDATION_SETTINGS,
+    WAIT_FOR_QUEUES, topic_default,
 };
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
 
 use crate::Job;
 
 const RETENTION: &str = "retention.ms";
+/// Ottla and Kafka 3.0 accept lower values.
+const KAFKA_4_MINIMUMS: [(&str, u32); 3] =
+    [("flush.messages", 1), ("segment.bytes", SEGMENT_BYTES_MIN), ("segment.index.bytes", 4)];
 
 /// Adds the defaults of brokers to a topic's own settings. Earlier `brokers` have precedence.
 pub(crate) fn with_defaults(mut own: StoredSettings, brokers: &[Option<&StoredSettings>]) -> StoredSettings {
@@ -62,10 +66,16 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
 
 /// The settings that suit a single broker of Kafka 3.9 and 4. Names the others.
 pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -> StoredSettings {
+    for (name, value) in replacements_for_kafka_4(&given) {
+        job.note(&format!("{topic}: set {name}={value}, in place of a setting that Kafka 4 refuses"));
+        given.insert(name.into(), value.to_string());
+    }
     given.retain(|name, value| {
         let why = match name.as_str() {
             "internal.segment.bytes"
             | "message.downconversion.enable"
+            | "message.format.version"
+            | TIMESTAMP_DIFFERENCE
             | "max.decompressed.message.bytes"
             | "remote.copy.lag.bytes"
             | "remote.copy.lag.ms"
@@ -87,6 +97,25 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
         false
     });
     given
+}
+
+/// The values with which Kafka 4 behaves as Ottla does with the given settings of Kafka 3.
+fn replacements_for_kafka_4(given: &StoredSettings) -> Vec<(&'static str, i64)> {
+    let mut replacements = Vec::new();
+    for (name, minimum) in KAFKA_4_MINIMUMS {
+        if given.get(name).is_some_and(|text| text.parse().is_ok_and(|value: u32| value < minimum)) {
+            replacements.push((name, minimum.into()));
+        }
+    }
+    if given.contains_key(TIMESTAMP_DIFFERENCE) {
+        let limits = given.iter().filter(|(name, _)| name.starts_with("message.timestamp."));
+        if let Ok(limits) = TopicSettings::validate(limits.map(|(name, value)| (name, Some(value)))) {
+            let effective = limits.resolve(&BrokerSettings::default());
+            replacements.push(("message.timestamp.after.max.ms", effective.timestamp_after_max_ms));
+            replacements.push(("message.timestamp.before.max.ms", effective.timestamp_before_max_ms));
+        }
+    }
+    replacements
 }
 
 /// Warns if the new broker's default decides when records are deleted. The old default was in a configuration file.

@@ -1,7 +1,8 @@
 //! The settings of the broker.
 
 use super::{
-    COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
+    COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, SEGMENT_SIZES, Setting, TIMESTAMP_TYPES,
+    ZSTD_LEVELS,
 };
 use crate::{
     BUDGET_BYTES_MIN,
@@ -303,6 +304,10 @@ pub static BROKER: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .dynamic()
         .doc("The `message.timestamp.before.max.ms` of topics that do not set it."),
+    Setting::new("log.message.timestamp.difference.max.ms", Kind::Long, None)
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("The `message.timestamp.difference.max.ms` of topics that do not set it."),
     broker("log.message.timestamp.type", Kind::String, "CreateTime")
         .valid(TIMESTAMP_TYPES)
         .dynamic()
@@ -356,7 +361,7 @@ pub static BROKER: &[Setting] = &[
         .dynamic()
         .doc("The `segment.ms` of topics that do not set it. The default is the value of `log.roll.hours`."),
     broker("log.segment.bytes", Kind::Int, "1073741824")
-        .valid(Valid::AtLeast(MIB))
+        .valid(SEGMENT_SIZES)
         .dynamic()
         .doc("The `segment.bytes` of topics that do not set it."),
     broker("log.segment.delete.delay.ms", Kind::Long, "60000")

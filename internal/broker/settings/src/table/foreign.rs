@@ -27,7 +27,6 @@ const PROTECTIONS: &[&str] = &[
     "security.",
     "set.acl",
     "ssl.",
-    "timestamp.difference.",
     "two.phase.",
 ];
 

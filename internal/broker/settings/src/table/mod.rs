@@ -1,8 +1,8 @@
 //! The tables of settings. Each setting is defined once.
 //!
 //! The tests ensure these invariants:
-//! - [`TOPIC`] contains all topic settings of Kafka 4.3.1 with their types, defaults and valid values, and
-//!   one of Kafka 3.9 for old clients.
+//! - [`TOPIC`] contains all topic settings of Kafka 4.3.1 with their types, defaults and valid values. It also
+//!   accepts the names and values that only Kafka 3 accepts.
 //! - A broker setting that provides the default of a topic setting has the same type and the same default.
 //! - Every default is valid.
 //!
@@ -20,7 +20,7 @@ pub use self::{
     broker::BROKER,
     client_metrics::CLIENT_METRICS,
     group::GROUP,
-    topic::{DELETION_PROTECTION, TOPIC},
+    topic::{DELETION_PROTECTION, TIMESTAMP_DIFFERENCE, TOPIC},
 };
 
 use crate::value::{Kind, Valid, Value};
@@ -130,6 +130,8 @@ const GZIP_LEVELS: Valid = Valid::BetweenOr(1, 9, -1);
 const LZ4_LEVELS: Valid = Valid::Between(1, 17);
 const ZSTD_LEVELS: Valid = Valid::Between(-131_072, 22);
 const TIMESTAMP_TYPES: Valid = Valid::OneOf(&["CreateTime", "LogAppendTime"]);
+/// The range of Kafka 3, which begins with the size of an empty message.
+const SEGMENT_SIZES: Valid = Valid::AtLeast(14);
 const FOREVER: &str = "9223372036854775807";
 const MIB: i64 = 1 << 20;
 
@@ -164,6 +166,8 @@ mod tests {
         let in_4_3 = |setting: &&Setting| {
             let others = [
                 "message.downconversion.",
+                "message.format.",
+                "message.timestamp.difference.",
                 "order.",
                 "deletion.protection.",
                 "errors.deadletterqueue.",
@@ -176,7 +180,14 @@ mod tests {
             ];
             !others.iter().any(|start| setting.name.starts_with(start))
         };
-        let ours: Vec<String> = TOPIC.iter().filter(in_4_3).map(line).collect();
+        // Kafka has raised these minimums since version 3.0.
+        let narrowed = |setting: &Setting| match setting.name {
+            "flush.messages" => setting.valid(Valid::AtLeast(1)),
+            "segment.bytes" => setting.valid(Valid::AtLeast(MIB)),
+            "segment.index.bytes" => setting.valid(Valid::AtLeast(4)),
+            _ => *setting,
+        };
+        let ours: Vec<String> = TOPIC.iter().filter(in_4_3).map(|it| line(&narrowed(it))).collect();
         let kafkas: Vec<&str> = KAFKA_TOPIC.lines().collect();
         assert_eq!(ours, kafkas);
     }
@@ -205,6 +216,8 @@ mod tests {
             ("default.replication.factor", "default.replication.factor INT default=1"),
             ("log.roll.ms", "log.roll.ms LONG default=null"),
             ("log.roll.jitter.ms", "log.roll.jitter.ms LONG default=null"),
+            // Ottla has the range of Kafka 3.
+            ("log.segment.bytes", "log.segment.bytes INT default=1073741824 valid=[1048576,...]"),
             // Kafka refuses 0 only when it starts.
             ("log.retention.hours", "log.retention.hours INT default=168"),
             ("log.retention.minutes", "log.retention.minutes INT default=null"),
@@ -292,6 +305,7 @@ mod tests {
             "errors.deadletterqueue.auto.create.topics.enable",
             "errors.deadletterqueue.topic.name.prefix",
             "log.message.downconversion.enable",
+            "log.message.timestamp.difference.max.ms",
             "allow.everyone.if.no.acl.found",
             "super.users",
         ];
@@ -338,11 +352,16 @@ mod tests {
                 // These have other units, or no default of their own.
                 let is_time = ["log.roll.", "log.retention.h", "log.retention.m", "log.flush."];
                 if !is_time.iter().any(|start| broker.name.starts_with(start)) {
-                    assert_eq!((broker.kind, broker.valid), (topic.kind, topic.valid), "{}", broker.name);
-                    assert_eq!(broker.default, topic.default, "{}", broker.name);
+                    assert_eq!((broker.kind, broker.default), (topic.kind, topic.default), "{}", broker.name);
+                    // Kafka 3.0 allows a smaller index only for a topic.
+                    assert!(
+                        broker.valid == topic.valid || topic.name == "segment.index.bytes",
+                        "{}",
+                        broker.name
+                    );
                 }
             }
         }
-        assert_eq!(pairs, 34, "a broker setting lost its topic setting");
+        assert_eq!(pairs, 35, "a broker setting lost its topic setting");
     }
 }

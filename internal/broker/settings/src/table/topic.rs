@@ -3,7 +3,8 @@
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW};
 
 use super::{
-    COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
+    COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, POLICIES, SEGMENT_SIZES, Setting, TIMESTAMP_TYPES,
+    ZSTD_LEVELS,
 };
 use crate::{
     DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_QUEUES, validation,
@@ -12,13 +13,15 @@ use crate::{
 
 /// Makes the broker refuse to delete a topic or its records on request.
 pub const DELETION_PROTECTION: &str = "deletion.protection.enable";
+/// Kafka 3's limit for timestamps, which Kafka 4 has only as two settings.
+pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 const fn topic(name: &'static str, kind: Kind, default: &'static str) -> Setting {
     Setting::new(name, kind, Some(default)).dynamic()
 }
 
-/// The settings of topics, sorted by name: all those of Kafka 4.3.1, `message.downconversion.enable` of
-/// Kafka 3.9, and those of ordered topics, queues, schema validation and deletion protection.
+/// The settings of topics, sorted by name: all those of Kafka 3.0 to 4.3.1, each with its widest range,
+/// and those of ordered topics, queues, schema validation and deletion protection.
 pub static TOPIC: &[Setting] = &[
     topic("cleanup.policy", Kind::List, "delete").valid(POLICIES).broker(&["log.cleanup.policy"]).doc(
         "How old records are removed. `delete`: retention deletes whole segments. `compact`: at least the \
@@ -72,7 +75,7 @@ pub static TOPIC: &[Setting] = &[
              once. Readers that still use a file keep it open.",
         ),
     topic("flush.messages", Kind::Long, FOREVER)
-        .valid(Valid::AtLeast(1))
+        .valid(Valid::AtLeast(0))
         .broker(&["log.flush.interval.messages"])
         .stored_only()
         .doc(
@@ -145,6 +148,9 @@ pub static TOPIC: &[Setting] = &[
             "Whether records are converted for consumers that read older formats (clients older than \
              Kafka 0.11). If false, these clients get the error UNSUPPORTED_VERSION.",
         ),
+    topic("message.format.version", Kind::String, "3.0-IV1")
+        .stored_only()
+        .doc("The format in which Kafka 2 stores records. Ottla always stores the newest one."),
     topic("message.timestamp.after.max.ms", Kind::Long, "3600000")
         .valid(Valid::AtLeast(0))
         .broker(&["log.message.timestamp.after.max.ms"])
@@ -158,6 +164,14 @@ pub static TOPIC: &[Setting] = &[
         .doc(
             "How far in the past a record's timestamp may be, in milliseconds, if \
              `message.timestamp.type` is `CreateTime`.",
+        ),
+    Setting::new(TIMESTAMP_DIFFERENCE, Kind::Long, None)
+        .dynamic()
+        .valid(Valid::AtLeast(0))
+        .broker(&["log.message.timestamp.difference.max.ms"])
+        .doc(
+            "Kafka 3's limit for both directions. It replaces `message.timestamp.after.max.ms` and \
+             `message.timestamp.before.max.ms` where these are not set, or are unlimited.",
         ),
     topic("message.timestamp.type", Kind::String, "CreateTime")
         .valid(TIMESTAMP_TYPES)
@@ -241,14 +255,14 @@ pub static TOPIC: &[Setting] = &[
          effect without `confluent.key.schema.validation` or `confluent.value.schema.validation`.",
     ),
     topic("segment.bytes", Kind::Int, "1073741824")
-        .valid(Valid::AtLeast(MIB))
+        .valid(SEGMENT_SIZES)
         .broker(&["log.segment.bytes"])
         .doc(
             "The size at which a segment is closed and the next one begins, in bytes. Retention deletes \
-             whole segments.",
+             whole segments. Values below 1 MiB count as 1 MiB; use `segment.ms` to close segments sooner.",
         ),
     topic("segment.index.bytes", Kind::Int, "10485760")
-        .valid(Valid::AtLeast(4))
+        .valid(Valid::AtLeast(0))
         .broker(&["log.index.size.max.bytes"])
         .stored_only()
         .doc("The maximum size of a segment's index in Kafka. In Ottla, an index grows with its segment."),

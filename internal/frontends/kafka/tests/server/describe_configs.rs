@@ -69,6 +69,8 @@ fn every_version_returns_values_sources_and_synonyms() {
                         "confluent.",
                         "schema.",
                         "max.decompressed.",
+                        "message.format.",
+                        "message.timestamp.difference.",
                         "remote.copy.lag.",
                     ]
                     .iter()

@@ -101,6 +101,32 @@ async fn only_a_decided_transaction_is_committed() {
 }
 
 #[test]
+fn settings_of_kafka_3_are_imported_and_then_exported_as_those_of_kafka_4() {
+    let kafka = Kafka::with(&["t"]);
+    let old = [
+        ("message.format.version", "2.8"),
+        ("message.timestamp.after.max.ms", "5"),
+        ("message.timestamp.difference.max.ms", "9"),
+        ("retention.ms", "-1"),
+        ("segment.bytes", "100"),
+    ];
+    kafka.metadata(2, &old.map(|(name, value)| setting("t", name, Some(value))));
+    let check = |ottla: &Ottla, expected: &[(&str, &str)]| {
+        let settings = ottla.stored().topics.remove(0).settings;
+        assert_eq!(Vec::from_iter(settings.iter().map(|(name, value)| (&**name, &**value))), expected);
+    };
+    let ottla = Ottla::imported(&kafka);
+    check(&ottla, &old);
+    let new = [
+        ("message.timestamp.after.max.ms", "5"),
+        ("message.timestamp.before.max.ms", "9"),
+        ("retention.ms", "-1"),
+        ("segment.bytes", "1048576"),
+    ];
+    check(&round_trip(&ottla, &[]), &new);
+}
+
+#[test]
 fn a_failed_export_removes_only_its_own_files() {
     let kafka = Kafka::with(&["t"]);
     kafka.segment("t-0", 0, &[batch(0), batch(1)]);

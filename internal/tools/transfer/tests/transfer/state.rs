@@ -38,7 +38,7 @@ fn the_metadata_log_continues_its_snapshot() {
         vec![topic("before-the-snapshot", 7), record(9, &[&[1; 16]])],
         vec![begin.clone(), topic("t", 2), partition(2, 0, &[1]), set("cleanup.policy", "compact"), end],
         vec![begin.clone(), set("cleanup.policy", "delete"), abort],
-        vec![set("flush.ms", "1"), setting("t", "flush.ms", None), set("message.format.version", "2.8")],
+        vec![set("flush.ms", "1"), setting("t", "flush.ms", None), set("of.a.vendor", "1")],
         vec![
             record(15, &[&[0; 12], &3000_i64.to_be_bytes()]),
             record(99, &[]),
@@ -48,7 +48,7 @@ fn the_metadata_log_continues_its_snapshot() {
     ];
     kafka.segment("t-0", 0, &[batch(0)]);
     kafka.metadata(10, &log.concat());
-    says(ottla.import(&[&kafka]).unwrap(), "t: dropped message.format.version=2.8");
+    says(ottla.import(&[&kafka]).unwrap(), "t: dropped of.a.vendor=1");
     assert_eq!(topics(&ottla), [r#"t 1 {"cleanup.policy": "compact", "retention.ms": "9"}"#]);
     let stored = ottla.stored();
     assert_eq!(
