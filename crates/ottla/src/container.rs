@@ -18,12 +18,11 @@ pub fn data_advice(data: &Path) -> Option<String> {
     let (user, group) = (getuid().as_raw(), getgid().as_raw());
     let data = data.display().to_string();
     let data = quoted(&data);
-    let mount = format!("Mount a writable volume at {data}");
     paths.find_map(|path| match access(&path, Access::WRITE_OK) {
-        Err(Errno::ROFS) => Some(format!("{mount}, as with `-v ottla:{data}`.")),
+        Err(Errno::ROFS) => Some(format!("Mount a writable volume at {data}, as with `-v ottla:{data}`.")),
         Err(Errno::ACCESS) => Some(format!(
-            "The container runs as {user}:{group}, who cannot write to {}. {mount}: give its files to this user with \
-             `chown -R {user}:{group}`, or run the container as their owner with --user. In Kubernetes, set fsGroup.",
+            "The container runs as {user}:{group}, who cannot write to {}. Run `chown -R {user}:{group}` on the directory \
+             that you mount at {data}, or run the container as its owner with --user. In Kubernetes, set fsGroup.",
             path.display()
         )),
         _ => None,

@@ -17,7 +17,7 @@ use ottla_server::{
 };
 use serde_json::Value;
 
-use crate::args::MemoryArgs;
+use crate::{args::MemoryArgs, own_broker};
 
 /// The longest wait for the report.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -89,6 +89,10 @@ fn client_properties(args: &MemoryArgs) -> Result<HashMap<String, String>> {
     for property in &args.property {
         let (name, value) = property.split_once('=').ok_or("-X needs NAME=VALUE")?;
         given.insert(name.into(), value.into());
+    }
+    let names_broker = args.url.is_some() || args.config.is_some() || !args.set.is_empty();
+    if given.is_empty() && !names_broker {
+        given.extend(own_broker::configured_login().into_iter().flatten());
     }
     Ok(given)
 }

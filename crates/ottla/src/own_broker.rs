@@ -51,6 +51,12 @@ pub fn find(given: &[(&str, &str)]) -> Option<OwnBroker> {
     })
 }
 
+/// The client properties with which a command in the images logs in to its own broker.
+pub fn configured_login() -> Option<[Pair; 2]> {
+    Image::find(&Machine)?;
+    login(&config::load(&Flags::default(), &Machine).ok()?)
+}
+
 fn read(given: Given<'_>) -> Result<Option<OwnBroker>, Box<dyn Error>> {
     let config = config::load(&Flags::default(), &Machine)?;
     let Some(listener) = choose(&config, given) else { return Ok(None) };
