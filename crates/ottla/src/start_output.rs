@@ -1,6 +1,6 @@
 //! The text that `ottla serve` prints when the broker is ready.
 
-use std::{fs, net::SocketAddr, sync::Arc};
+use std::{fs, sync::Arc};
 
 use ottla_cli::terminal::quoted;
 use ottla_engine::settings::Durability;
@@ -96,7 +96,7 @@ pub fn print(server: &Description, broker: &Broker) {
         say!("  replayed     {replayed} batches from the write-ahead log");
     }
     // No condition: the operator has chosen who may connect, and the broker does as it was told.
-    for warning in warnings(listeners, broker).chain(mqtt_warnings(mqtt, broker)) {
+    for warning in warnings(server, broker).chain(mqtt_warnings(mqtt, broker)) {
         say!("  warning      {warning}");
     }
     // No condition: these are doubts about the configuration, and no work has failed.
@@ -174,7 +174,9 @@ fn print_kafkas_lines(node_id: i32) {
 }
 
 /// Warnings about a broker that is open to everybody, or to nobody.
-fn warnings(listeners: &[(SocketAddr, Secured)], broker: &Broker) -> impl Iterator<Item = &'static str> {
+fn warnings(server: &Description, broker: &Broker) -> impl Iterator<Item = &'static str> {
+    let listeners = &server.kafka;
+    let has_users = !broker.security().users().is_empty() || !server.config.configured_users.is_empty();
     let public =
         || listeners.iter().filter(|(address, _)| !address.ip().to_canonical().is_loopback()).map(|it| &it.1);
     let is_open = public().any(|secured| !secured.authenticates);
@@ -202,7 +204,7 @@ fn warnings(listeners: &[(SocketAddr, Secured)], broker: &Broker) -> impl Iterat
             "passwords or tokens cross the network in clear text. Use SASL_SSL instead of SASL_PLAINTEXT",
         ),
         (
-            mechanisms.any(|it| *it != SaslMechanism::OAuthBearer) && broker.security().users().is_empty(),
+            mechanisms.any(|it| *it != SaslMechanism::OAuthBearer) && !has_users,
             "no user has a password yet. Set admin.password, or stop the broker and use ottla user add --data",
         ),
         (

@@ -134,6 +134,7 @@ impl Running {
         let sockets_max =
             files.saturating_sub(storage_files + OTHER_FILES + http.files + THREAD_FILES * threads.min(64));
         let mut network = Network::new(&broker, NetworkConfig { threads, sockets_max });
+        network.passwords().configure(&config.configured_users);
         if !mqtt_listeners.is_empty() {
             let mqtt = parts.mqtt.unwrap_or_else(|| MqttConfig::new(config.mqtt.routes.clone()));
             self.mqtt = Mqtt::open(&broker, mqtt)

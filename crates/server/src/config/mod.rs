@@ -50,6 +50,8 @@ pub use mqtt::MqttConfig;
 pub use show::show;
 pub use topics::DeclaredTopic;
 pub use values::apply;
+#[doc(hidden)]
+pub use {listeners::Protocol, ottla_network::ConfiguredUser};
 
 use layer::Layer;
 use listeners::{advertised, default_listeners, listeners};
@@ -102,6 +104,9 @@ pub struct Config {
     pub mqtt: MqttConfig,
     /// The container image in which the broker runs, if any.
     pub image: Option<Image>,
+    /// The users that the image `ottla-kafka` has found in JAAS and in variables.
+    #[doc(hidden)]
+    pub configured_users: Vec<ConfiguredUser>,
     /// The addresses to listen on, as they were given.
     listen: Vec<String>,
     /// Notes about the configuration file.
@@ -230,6 +235,16 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
+    /// Where the invalid value was given.
+    pub fn place(&self) -> &Place {
+        &self.place
+    }
+
+    /// The message without its place.
+    pub fn fault(&self) -> &str {
+        &self.fault
+    }
+
     fn new(place: Place, fault: impl fmt::Display) -> Self {
         Self { place, fault: fault.to_string(), is_unresolved: false }
     }
@@ -465,6 +480,7 @@ impl Layered {
             topics,
             mqtt,
             image: None,
+            configured_users: Vec::new(),
             listen,
             notes,
             warnings: Vec::new(),

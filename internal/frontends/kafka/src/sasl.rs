@@ -75,14 +75,15 @@ impl Dialogue {
         broker: &Arc<Broker>,
         connection: &Connection,
         attempt: &Attempt<'_>,
+        listener: &str,
         tokens: Option<&dyn TokenCheck>,
     ) -> Step {
         match self {
-            Self::Begun(SaslMechanism::Plain) => plain(message, connection, attempt).await,
+            Self::Begun(SaslMechanism::Plain) => plain(message, connection, attempt, listener).await,
             Self::Begun(SaslMechanism::Scram(mechanism)) => match ClientFirst::parse(message) {
                 Ok(first) => {
                     connection.claim(&first.user);
-                    let credential = broker.security().credential(&first.user, mechanism);
+                    let credential = attempt.scram_credential(listener, &first.user, mechanism);
                     let (exchange, answer) = Exchange::begin(first, credential, &broker.random().next_16());
                     Step::Next(Self::Scram(Box::new(exchange)), answer)
                 }
@@ -108,10 +109,10 @@ impl Dialogue {
     }
 }
 
-async fn plain(message: &[u8], connection: &Connection, attempt: &Attempt<'_>) -> Step {
+async fn plain(message: &[u8], connection: &Connection, attempt: &Attempt<'_>, listener: &str) -> Step {
     let Ok(PlainMessage { user, password }) = PlainMessage::parse(message) else { return Step::Refused };
     connection.claim(user);
-    match attempt.check(user, password.as_bytes()).await {
+    match attempt.check_at(listener, user, password.as_bytes()).await {
         true => Step::Done { user: user.into(), answer: Vec::new(), expires_in: None },
         false => Step::Refused,
     }

@@ -267,8 +267,8 @@ impl Session {
         let SaslState::Dialogue { dialogue, mechanism, is_bare } = state else {
             return Err(ErrorCode::ILLEGAL_SASL_STATE);
         };
-        match dialogue.step(message, broker, &self.connection, attempt, self.listener.tokens.as_deref()).await
-        {
+        let ListenerSecurity { name, tokens, .. } = &*self.listener;
+        match dialogue.step(message, broker, &self.connection, attempt, name, tokens.as_deref()).await {
             Step::Next(dialogue, answer) => {
                 *self.state.borrow_mut() = SaslState::Dialogue { dialogue, mechanism, is_bare };
                 Ok(Authenticated { answer, lasts: None })

@@ -11,6 +11,7 @@
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
 //! | `spool` | keeps frames that arrive slowly in a file instead |
 //! | `probation`, `passwords` | limit what clients cost before they have authenticated |
+//! | `configured_users` | the users of one listener that the broker does not store |
 //! | `tokens` | the check of signed tokens |
 //! | `when_woken` | waits cheaply for rare events |
 //! | [`runtime`] | runs the tasks of the other threads |
@@ -19,6 +20,7 @@
 
 mod accept;
 mod causes;
+mod configured_users;
 mod connection_limits;
 mod container_name;
 mod dns;
@@ -39,6 +41,7 @@ mod tokens;
 mod when_woken;
 
 pub use accept::{Accepted, Incoming, Listener};
+pub use configured_users::ConfiguredUser;
 pub use connection_limits::{ConnectionLimits, OpenConnection};
 pub use container_name::ContainerName;
 pub use frame_memory::{

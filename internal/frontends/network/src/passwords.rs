@@ -9,11 +9,14 @@ use std::{
     fmt,
     hash::{BuildHasher, RandomState},
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
-use ottla_engine::{AUDIT, Broker, rules::Credential};
+use ottla_engine::{
+    AUDIT, Broker,
+    rules::{Credential, Mechanism},
+};
 use ottla_lean::{
     boxed,
     task::{spawn_blocking, spawn_on},
@@ -26,7 +29,11 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{causes::FAILED_LOGINS, probation::site};
+use crate::{
+    causes::FAILED_LOGINS,
+    configured_users::{ConfiguredUser, ConfiguredUsers},
+    probation::site,
+};
 
 /// How many passwords are checked at once. Each check takes a few milliseconds of a core, and any client can cause one.
 const CHECKS_AT_ONCE: usize = 1;
@@ -40,6 +47,7 @@ const REMEMBERED_MAX: usize = 50_000;
 /// The password checks of one broker.
 pub struct Passwords {
     broker: Arc<Broker>,
+    configured: OnceLock<ConfiguredUsers>,
     checks: Arc<Semaphore>,
     turns: Mutex<HashMap<(IpAddr, Login), Weak<Semaphore>>>,
     /// The hashes of correct passwords.
@@ -72,11 +80,17 @@ impl Passwords {
     pub fn new(broker: Arc<Broker>) -> Arc<Self> {
         Arc::new(Self {
             broker,
+            configured: OnceLock::new(),
             checks: Arc::new(Semaphore::new(CHECKS_AT_ONCE)),
             turns: Mutex::default(),
             remembered: Mutex::default(),
             hasher: RandomState::new(),
         })
+    }
+
+    /// Lets these users log in, besides the stored ones. Only the first call counts.
+    pub fn configure(&self, users: &[ConfiguredUser]) {
+        self.configured.get_or_init(|| ConfiguredUsers::new(users, &self.broker));
     }
 
     /// Waits until an address may make another attempt.
@@ -113,11 +127,36 @@ impl Passwords {
 }
 
 impl Attempt<'_> {
-    /// Whether a user has this password. Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
+    /// Whether a stored user has this password.
     #[boxed]
     pub async fn check(&self, user: &str, password: &[u8]) -> bool {
-        let Passwords { broker, checks, remembered, .. } = self.passwords;
-        let credential = broker.security().password_credential(user);
+        self.matches(user, password, self.passwords.broker.security().password_credential(user)).await
+    }
+
+    /// Like [`check`](Self::check), but the password that is configured for this Kafka listener counts too.
+    #[boxed]
+    pub async fn check_at(&self, listener: &str, user: &str, password: &[u8]) -> bool {
+        let Passwords { broker, configured, .. } = self.passwords;
+        let Some(credential) = configured.get().and_then(|users| users.plain(listener, user)) else {
+            return self.check(user, password).await;
+        };
+        let is_stored = Mechanism::ALL.into_iter().any(|it| broker.security().has_password(user, it));
+        self.matches(user, password, credential).await || (is_stored && self.check(user, password).await)
+    }
+
+    /// A user's credential for SCRAM at a Kafka listener. A stored one replaces the configured one.
+    pub fn scram_credential(&self, listener: &str, user: &str, mechanism: Mechanism) -> Credential {
+        let security = self.passwords.broker.security();
+        let configured =
+            self.passwords.configured.get().and_then(|users| users.scram(listener, user, mechanism));
+        configured
+            .filter(|_| !security.has_password(user, mechanism))
+            .unwrap_or_else(|| security.credential(user, mechanism))
+    }
+
+    /// Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
+    async fn matches(&self, user: &str, password: &[u8], credential: Credential) -> bool {
+        let Passwords { checks, remembered, .. } = self.passwords;
         let hash = self.passwords.hash_with(user, password, &credential);
         if remembered.lock().contains(&hash) {
             return true;

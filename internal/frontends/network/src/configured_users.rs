@@ -1,0 +1,63 @@
+//! Users that the configuration names for one Kafka listener, as JAAS does. The broker does not store them.
+
+use std::{collections::HashMap, fmt};
+
+use ottla_engine::{
+    Broker,
+    rules::{Credential, ITERATIONS_DEFAULT, Mechanism},
+};
+
+#[derive(Clone)]
+pub struct ConfiguredUser {
+    /// The name of the listener, in lower case.
+    pub listener: String,
+    pub name: String,
+    pub password: String,
+    /// Whether the password also works with SCRAM, and not only with PLAIN.
+    pub allows_scram: bool,
+}
+
+/// The credentials by listener and user.
+pub(crate) struct ConfiguredUsers(HashMap<(String, String), Credentials>);
+
+struct Credentials {
+    plain: Credential,
+    scram: Vec<Credential>,
+}
+
+impl ConfiguredUsers {
+    /// If a listener has a name twice, the first password counts.
+    pub(crate) fn new(users: &[ConfiguredUser], broker: &Broker) -> Self {
+        let entries = users.iter().rev().map(|user| {
+            let credential = |mechanism| {
+                // Anybody can request a salt. That of an unknown name does not reveal that the user exists.
+                let salt = broker.security().credential(&user.name, mechanism).salt;
+                Credential::new(mechanism, &user.password, salt, ITERATIONS_DEFAULT)
+            };
+            let scram = Mechanism::ALL.into_iter().filter(|_| user.allows_scram).map(credential).collect();
+            (
+                (user.listener.clone(), user.name.clone()),
+                Credentials { plain: credential(Mechanism::Sha512), scram },
+            )
+        });
+        Self(entries.collect())
+    }
+
+    pub(crate) fn plain(&self, listener: &str, user: &str) -> Option<Credential> {
+        Some(self.find(listener, user)?.plain.clone())
+    }
+
+    pub(crate) fn scram(&self, listener: &str, user: &str, mechanism: Mechanism) -> Option<Credential> {
+        self.find(listener, user)?.scram.iter().find(|it| it.mechanism == mechanism).cloned()
+    }
+
+    fn find(&self, listener: &str, user: &str) -> Option<&Credentials> {
+        self.0.get(&(listener.to_lowercase(), user.into()))
+    }
+}
+
+impl fmt::Debug for ConfiguredUser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConfiguredUser").field("name", &self.name).finish_non_exhaustive()
+    }
+}
