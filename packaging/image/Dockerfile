@@ -54,11 +54,12 @@ COPY --from=kafka-root /image/ /
 COPY --from=binary --chmod=755 /dist/ottla /usr/bin/ottla
 COPY --from=binary /dist/third-party-notices /usr/share/doc/ottla/
 COPY LICENSE /usr/share/doc/ottla/
-ENV PATH=/usr/bin:/bin:/opt/kafka/bin OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
+ENV PATH=/usr/bin:/bin:/opt/kafka/bin KAFKA_HOME=/opt/kafka OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
 USER 1000:1000
 EXPOSE 9092
 VOLUME ["/var/lib/kafka/data"]
 # No HEALTHCHECK, as in apache/kafka: containers that only run tools use this image too.
+ENTRYPOINT ["/entrypoint.sh"]
 CMD ["/etc/kafka/docker/run"]
 
 FROM scratch AS ottla

@@ -8,6 +8,7 @@
 //!   commands.
 //! - `service` handles signals and systemd. `log` and `output` write the log, and `start_output` the lines of a start.
 //! - In the images, `own_broker` leads commands to the container's broker, and `container` explains unwritable directories.
+//!   `kafka_image` starts the broker of `ottla-kafka`.
 //! - `glibc` and `program_pages` keep the process small.
 
 mod args;
@@ -20,6 +21,7 @@ mod gateway;
 mod glibc;
 mod health;
 mod init;
+mod kafka_image;
 mod log;
 mod log_levels;
 mod log_variable;
@@ -56,6 +58,9 @@ fn main() -> ExitCode {
     ottla_storage_local::handle_bus_errors();
     if let Some(args) = ServeArgs::of_process() {
         return serve(args);
+    }
+    if let Some(command) = kafka_image::Command::of_process() {
+        return command.run();
     }
     let matches = args::with_home_paths(Args::command())
         .try_get_matches()
@@ -101,26 +106,7 @@ fn serve(args: ServeArgs) -> ExitCode {
     if shows_config {
         return show(&config);
     }
-    glibc::share_heap_if_small(config.settings.memory_budget);
-    let causes = config.provider_warnings();
-    let is_in_cluster = ottla_server::cluster::is_configured(&config).unwrap_or(false);
-    let volume = (config.image.is_some() && !is_in_cluster).then(|| config.data.clone());
-    match serve::serve(config) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            let message = error.to_string();
-            STDERR.say(&format!("ottla: {message}"));
-            // An error of the configuration has them already, but a refused login at the database does not.
-            causes
-                .iter()
-                .filter(|it| !message.contains(it.as_str()))
-                .for_each(|it| STDERR.say(&format!("  {it}")));
-            if let Some(advice) = volume.as_deref().and_then(container::data_advice) {
-                STDERR.say(&format!("  {advice}"));
-            }
-            ExitCode::from(service::exit_code(&error, is_in_cluster))
-        }
-    }
+    serve::serve(config, || {})
 }
 
 fn show(config: &Config) -> ExitCode {

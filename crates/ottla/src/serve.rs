@@ -1,6 +1,6 @@
 //! `ottla serve`: prepares the process, runs a [`Server`], and stops it at a signal.
 
-use std::sync::Arc;
+use std::{process::ExitCode, sync::Arc};
 
 use ottla_engine::LogLevels;
 use ottla_lean::task::spawn;
@@ -13,18 +13,45 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::{log, program_pages, service, start_output};
+use crate::{container, glibc, log, output::STDERR, program_pages, service, start_output};
 
 /// Runs the broker until it gets SIGTERM or SIGINT, or until storage fails.
-pub fn serve(config: Config) -> Result<(), Error> {
+pub fn serve(config: Config, when_ready: impl FnOnce()) -> ExitCode {
+    glibc::share_heap_if_small(config.settings.memory_budget);
+    let causes = config.provider_warnings();
+    let is_in_cluster = ottla_server::cluster::is_configured(&config).unwrap_or(false);
+    let volume = (config.image.is_some() && !is_in_cluster).then(|| config.data.clone());
+    match run_on_this_thread(config, Box::new(when_ready)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let message = error.to_string();
+            STDERR.say(&format!("ottla: {message}"));
+            // An error of the configuration has them already, but a refused login at the database does not.
+            causes
+                .iter()
+                .filter(|it| !message.contains(it.as_str()))
+                .for_each(|it| STDERR.say(&format!("  {it}")));
+            if let Some(advice) = volume.as_deref().and_then(container::data_advice) {
+                STDERR.say(&format!("  {advice}"));
+            }
+            ExitCode::from(service::exit_code(&error, is_in_cluster))
+        }
+    }
+}
+
+fn run_on_this_thread(config: Config, when_ready: Box<dyn FnOnce() + '_>) -> Result<(), Error> {
     let log_levels = log::start();
     raise_file_limit();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::System)?;
-    block_on(&runtime, run(config, log_levels))
+    block_on(&runtime, run(config, log_levels, when_ready))
 }
 
-async fn run(config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), Error> {
+async fn run(
+    config: Config,
+    log_levels: Arc<dyn LogLevels>,
+    when_ready: Box<dyn FnOnce() + '_>,
+) -> Result<(), Error> {
     service::reload_at_hangup().map_err(Error::System)?;
     // A signal may follow the first answer at once. Until then, it ends the process, so that a long recovery can be interrupted.
     let ((registered, signals), runtime) = (oneshot::channel(), Handle::current());
@@ -40,6 +67,7 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), Error
         (terminate.map_err(Error::System)?, interrupt.map_err(Error::System)?);
     log::report_dropped_lines(server.broker());
     start_output::print(server.description(), server.broker());
+    when_ready();
     service::report_ready();
     spawn(program_pages::unmap_soon());
     tokio::select! {

@@ -50,6 +50,15 @@ pub fn token_keys(input: &[u8]) -> bool {
     true
 }
 
+pub fn scram_users(input: &[u8]) -> bool {
+    ottla_image::fuzzing::scram_users(
+        &String::from_utf8_lossy(input),
+        None,
+        &ottla_storage::SeededRandom::new(1),
+    )
+    .is_ok()
+}
+
 pub fn jaas(input: &[u8]) -> bool {
     let [text] = texts(input);
     jaas::parse(&text).is_ok() & ottla_cli_base::jaas::options(&text).is_some()

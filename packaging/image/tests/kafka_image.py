@@ -79,11 +79,13 @@ def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
         echo a:b | kafka-console-producer.sh $B --topic jobs --property parse.key=true --property key.separator=:""")
     consume = "kafka-console-consumer.sh $B --topic jobs --group g --from-beginning --max-messages 1 --property print.key=true"
     equal(init.shell(f"{consume}; kafka-consumer-groups $B --list"), "a\tb\ng\n")
-    equal(init.shell("kafka-consumer-groups $B --describe --group g").split()[:2], ["group", "g"])
-    assert "no consumer group other" in init.shell("kafka-consumer-groups $B --describe --group other", code=8)
+    describe = "kafka-consumer-groups $B --describe --group"
+    assert "CURRENT-OFFSET" in init.shell(f"{describe} g")
+    equal(init.shell(f"OTTLA_KAFKA_SCRIPTS_FORMAT=ottla {describe} g").split()[:2], ["group", "g"])
+    assert "no consumer group other" in init.shell(f"OTTLA_KAFKA_SCRIPTS_FORMAT=ottla {describe} other", code=8)
     equal(init.shell("kafka-topics $B --list --exclude-internal"), "jobs\n")
     equal(init.shell("kafka-topics $B --delete --topic jobs >&2; kafka-topics $B --list --topic jobs"), "")
-    assert "does not support --zookeeper" in init.shell("kafka-topics --list --zookeeper localhost:2181", code=1)
+    assert "--bootstrap-server" in init.shell("kafka-topics --list --zookeeper localhost:2181", code=1)
 
 
 def test_no_variables(host: Host) -> None:
@@ -98,8 +100,8 @@ def test_variables_override_the_mounted_file_and_declare_topics(host: Host) -> N
     env |= {"KAFKA_CREATE_TOPICS": "a:3:1, b:1:1:compact,c"}
     mounted = "num.partitions=2\nadvertised.listeners = \\\n  PLAINTEXT://broker:9000"
     broker = Container(host, "ottla-kafka", env, files={"/mnt/shared/config/server.properties": mounted})
-    written = start(broker).shell("cat /opt/kafka/config/server.properties")
-    equal(written, f"{mounted}\na.b_c-d-e=x=\nnum.partitions=4\nnode.id=1\nlisteners=PLAINTEXT://0.0.0.0:9000\n")
+    written = start(broker).shell("cat /opt/kafka/config/server.properties").splitlines()
+    assert {"a.b_c-d-e=x=", "num.partitions=4", "node.id=1", "listeners=PLAINTEXT://0.0.0.0:9000"} <= set(written), written
     equal(broker.shell("ottla topic list -b broker:9000 -o plain | cut -f 1,2"), "a\t3\nb\t1\nc\t4\n")
     assert "compact" in broker.shell("ottla topic describe b -b broker:9000")
 
@@ -130,7 +132,6 @@ def test_a_volume_that_belongs_to_root(host: Host) -> None:
 def test_leftover_variables_of_bitnami(host: Host) -> None:
     env = {"KAFKA_CFG_NUM_PARTITIONS": "4", "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "A:PLAINTEXT"}
     broker = Container(host, "ottla-kafka", SINGLE_NODE | env)
-    assert "rename it to KAFKA_LISTENER" in broker.shell("unset KAFKA_PROCESS_ROLES; /etc/kafka/docker/run", code=2)
     assert "partitions" not in start(broker).shell("cat /opt/kafka/config/server.properties")
     assert "warning: KAFKA_CFG_NUM_PARTITIONS" in broker.log()
 

@@ -1,0 +1,84 @@
+//! `ottla kafka-image`: the commands behind the entry scripts of the image `ottla-kafka`. People do not call them.
+
+use std::{env, process::ExitCode};
+
+use clap::Parser;
+use ottla_image::{Container, Entry, Findings, Start};
+use ottla_server::config::EXIT_CODE;
+
+use crate::{
+    glibc,
+    output::{STDERR, STDOUT},
+    serve, service,
+};
+
+#[derive(Debug, Parser)]
+#[command(name = "ottla kafka-image")]
+pub enum Command {
+    /// Start the broker from the container's variables and files.
+    Launch,
+    /// Start it with the arguments of kafka-server-start.sh.
+    ServerStart { arguments: Vec<String> },
+    /// Start it with the flags of `redpanda start`.
+    Redpanda { flags: Vec<String> },
+    /// Store users before the broker starts.
+    AddScram {
+        /// The broker's server.properties
+        #[arg(long)]
+        config: Option<String>,
+        /// The user of credentials that name none
+        #[arg(long)]
+        name: Option<String>,
+        credentials: Vec<String>,
+    },
+}
+
+impl Command {
+    pub fn of_process() -> Option<Self> {
+        (env::args_os().nth(1)? == "kafka-image").then(|| Self::parse_from(env::args_os().skip(1)))
+    }
+
+    pub fn run(&self) -> ExitCode {
+        match self {
+            Self::Launch => start(Entry::Launch),
+            Self::ServerStart { arguments } => start(Entry::ServerStart(arguments)),
+            Self::Redpanda { flags } => start(Entry::Redpanda(flags)),
+            Self::AddScram { config, name, credentials } => {
+                let entry =
+                    if config.is_some() { Entry::ServerStart(config.as_slice()) } else { Entry::Launch };
+                let added = ottla_image::add_scram_users(
+                    &Container::of_process(),
+                    entry,
+                    credentials,
+                    name.as_deref(),
+                );
+                added
+                    .inspect_err(|error| eprintln!("ottla: {error}"))
+                    .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+            }
+        }
+    }
+}
+
+fn start(entry: Entry<'_>) -> ExitCode {
+    glibc::release_large_buffers();
+    service::ignore_hangup();
+    let mut findings = Findings::default();
+    let Some(Start { config, ports }) = ottla_image::prepare(&Container::of_process(), entry, &mut findings)
+    else {
+        findings.refusals.iter().for_each(|reason| STDERR.say(&format!("ottla: {reason}")));
+        return ExitCode::from(EXIT_CODE);
+    };
+    warn(&findings.warnings);
+    serve::serve(config, || {
+        warn(&ports.open());
+        if let Entry::Redpanda(_) = entry {
+            STDOUT.say("For tools that wait for Redpanda's log: Successfully started Redpanda!");
+        }
+    })
+}
+
+fn warn(warnings: &[String]) {
+    // No condition: these are doubts about the configuration, and no work has failed.
+    warnings.iter().for_each(|warning| STDERR.say(&format!("ottla: warning: {warning}")));
+}

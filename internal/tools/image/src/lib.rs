@@ -1,0 +1,41 @@
+//! The start of the image `ottla-kafka`. It turns what people wrote for another image into Ottla's configuration.
+//!
+//! Modules:
+//! - `start` has the order of the steps. Each step reads the `container`, changes the `settings`, and adds `findings`.
+//! - `sources` reads files, variables and flags. `bitnami` and `redpanda` have the rules of those images.
+//! - `listeners`, `nodes`, `data`, `users` and `security` each decide one matter, for all images.
+//! - `server_file` checks and writes the result, and `ports` opens the ports that only health checks use.
+//! - `scram` and `stored` add users to the data before the first start.
+//!
+//! Invariant: a refused start changes no file.
+
+mod bitnami;
+mod container;
+mod data;
+mod findings;
+mod listeners;
+mod nodes;
+mod ports;
+mod redpanda;
+mod scram;
+mod security;
+mod server_file;
+mod settings;
+mod sources;
+mod start;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod users;
+
+pub use container::Container;
+pub use findings::Findings;
+pub use ports::HealthPorts;
+pub use sources::Entry;
+pub use start::{Start, add_scram_users, prepare};
+
+/// The parsers that open no file.
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use crate::{redpanda::bootstrap_properties, scram::parse as scram_users};
+}

@@ -1,0 +1,275 @@
+//! The flags and cluster properties of `redpanda start`.
+
+use ottla_server::config::ConfiguredUser;
+
+use crate::{
+    container::Container,
+    findings::Findings,
+    settings::{Origin, Settings},
+};
+
+pub const ADMIN_PORT: u16 = 9644;
+const NODE_FILE: &str = "/etc/redpanda/redpanda.yaml";
+const BOOTSTRAP_FILE: &str = "/etc/redpanda/.bootstrap.yaml";
+const BOOTSTRAP_USER: &str = "RP_BOOTSTRAP_USER";
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// The properties that have a setting with the same meaning and unit.
+const SETTINGS: [(&str, &str); 13] = [
+    ("auto_create_topics_enabled", "auto.create.topics.enable"),
+    ("default_topic_partitions", "num.partitions"),
+    ("delete_retention_ms", "log.retention.ms"),
+    ("group_initial_rebalance_delay", "group.initial.rebalance.delay.ms"),
+    ("group_max_session_timeout_ms", "group.max.session.timeout.ms"),
+    ("group_min_session_timeout_ms", "group.min.session.timeout.ms"),
+    ("kafka_batch_max_bytes", "message.max.bytes"),
+    ("log_cleanup_policy", "log.cleanup.policy"),
+    ("log_message_timestamp_type", "log.message.timestamp.type"),
+    ("log_retention_ms", "log.retention.ms"),
+    ("log_segment_size", "log.segment.bytes"),
+    ("node_id", "node.id"),
+    ("retention_bytes", "log.retention.bytes"),
+];
+
+pub fn read(container: &Container, arguments: &[String], findings: &mut Findings) -> Settings {
+    let flags = Flags::parse(container, arguments);
+    let mut properties = Properties::default();
+    let file = flags.values("--config").last().unwrap_or(NODE_FILE);
+    if container.may_have(file) {
+        findings.refuse(format!(
+            "Ottla does not read {file}, which may have security settings. Remove the mount, and use flags such as --kafka-addr"
+        ));
+    }
+    if container.may_have(BOOTSTRAP_FILE) {
+        let all = container.read(BOOTSTRAP_FILE).and_then(|text| bootstrap_properties(&text));
+        for (line, name, value) in findings.require(all).unwrap_or_default() {
+            properties.set(&name, &value, Origin::File { path: BOOTSTRAP_FILE.into(), line }, findings);
+        }
+    }
+    for assignment in flags.values("--set") {
+        let (name, value) = assignment.trim_matches(QUOTES).split_once('=').unwrap_or((assignment, ""));
+        let origin = Origin::Flag(format!("--set {name}"));
+        properties.set(name.trim_start_matches("redpanda."), value, origin, findings);
+    }
+    let Properties { mut settings, has_sasl, ignored } = properties;
+    if !ignored.is_empty() {
+        findings.warn(format!(
+            "Ottla ignores these properties of Redpanda: {}",
+            ignored.join(", ").escape_debug()
+        ));
+    }
+    if let Some(id) = flags.values("--node-id").last() {
+        settings.set("node.id", id, Origin::Flag("--node-id".into()));
+    }
+    settings.set_default("node.id", "0");
+    add_listeners(&flags, has_sasl, &mut settings);
+    add_registry(&flags, &mut settings);
+    refuse_other_nodes(&flags, findings);
+    if flags.values("--pandaproxy-addr").next().is_some() {
+        findings.warn("--pandaproxy-addr has no effect: Ottla lacks Redpanda's HTTP Proxy, and has its own API on port 9080".into());
+    }
+    settings
+}
+
+/// The user of `RP_BOOTSTRAP_USER=NAME:PASSWORD[:MECHANISM]`, for these listeners.
+pub fn users(
+    container: &Container,
+    listeners: &[String],
+    has_other_users: bool,
+    findings: &mut Findings,
+) -> Vec<ConfiguredUser> {
+    let mut parts = container.variable(BOOTSTRAP_USER).unwrap_or_default().split(':');
+    let Some((name, password)) = parts.next().zip(parts.next()) else {
+        if !has_other_users {
+            findings.refuse(format!(
+                "enable_sasl needs a first user, because Ottla creates no user without a login. Set {BOOTSTRAP_USER}=NAME:PASSWORD, \
+                 and add that name to superusers"
+            ));
+        }
+        return Vec::new();
+    };
+    let user = |listener| ConfiguredUser {
+        listener,
+        name: name.into(),
+        password: password.into(),
+        allows_scram: true,
+    };
+    listeners.iter().cloned().map(user).collect()
+}
+
+/// The line, name and value of each property in `.bootstrap.yaml`. Its values are only scalars and lists of them.
+pub fn bootstrap_properties(text: &str) -> Result<Vec<(usize, String, String)>, String> {
+    let mut all: Vec<(usize, String, String)> = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        let line = line.split_once(" #").map_or(line, |(before, _)| before).trim();
+        if line.is_empty() || line.starts_with('#') || line == "---" {
+            continue;
+        }
+        let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        match (line.strip_prefix("- ").zip(all.last_mut()), line.split_once(':')) {
+            (Some((element, (_, _, list))), _) => list.extend([",", element]),
+            (None, Some((name, value))) if is_name(name) => all.push((number, name.into(), value.into())),
+            _ => return Err(format!("{BOOTSTRAP_FILE}:{number}: write NAME: VALUE, or - VALUE in a list")),
+        }
+    }
+    Ok(all)
+}
+
+const QUOTES: [char; 2] = ['"', '\''];
+
+struct Flags<'a> {
+    container: &'a Container,
+    values: Vec<(&'a str, String)>,
+}
+
+/// An element of a list such as `inside://kafka:9092,localhost`.
+struct Address<'a> {
+    listener: &'a str,
+    host: &'a str,
+    port: &'a str,
+}
+
+impl<'a> Flags<'a> {
+    /// Compose files write a flag and its value as one argument, which Redpanda's image splits.
+    fn parse(container: &'a Container, arguments: &'a [String]) -> Self {
+        let mut values: Vec<(&str, String)> = Vec::new();
+        for word in arguments.iter().flat_map(|argument| argument.split_whitespace()) {
+            if word.starts_with('-') {
+                let (flag, value) = word.split_once('=').unwrap_or((word, ""));
+                values.push((if flag == "-s" { "--seeds" } else { flag }, value.into()));
+            } else if let Some((_, value)) = values.last_mut() {
+                value.extend([" ", word]);
+            }
+        }
+        Self { container, values }
+    }
+
+    fn values(&self, flag: &'a str) -> impl Iterator<Item = &str> {
+        self.values.iter().filter(move |(name, _)| *name == flag).map(|(_, value)| value.trim())
+    }
+
+    /// The addresses of a flag, or else those of its variable.
+    fn addresses(&self, flag: &'a str, variable: &str, usual_port: &'a str) -> Vec<Address<'_>> {
+        let mut lists = Vec::from_iter(self.values(flag));
+        if lists.is_empty() {
+            lists.extend(self.container.variable(variable));
+        }
+        let elements =
+            lists.into_iter().flat_map(|list| list.split([',', ' ', '"', '\''])).filter(|it| !it.is_empty());
+        let addresses = elements.map(|element| {
+            let (listener, address) = element.split_once("://").unwrap_or(("PLAINTEXT", element));
+            let (host, port) = address.rsplit_once(':').unwrap_or((address, usual_port));
+            Address { listener, host, port }
+        });
+        addresses.collect()
+    }
+}
+
+#[derive(Default)]
+struct Properties {
+    settings: Settings,
+    has_sasl: bool,
+    ignored: Vec<String>,
+}
+
+impl Properties {
+    fn set(&mut self, name: &str, value: &str, origin: Origin, findings: &mut Findings) {
+        let value = value.trim().trim_matches(QUOTES);
+        let is_off = ["false", "null", "none"].contains(&&*value.to_lowercase());
+        let elements =
+            value.split([',', '[', ']']).map(|it| it.trim().trim_matches(QUOTES)).filter(|it| !it.is_empty());
+        match name {
+            _ if value == "null" => {}
+            _ if let Some((_, setting)) = SETTINGS.iter().find(|(property, _)| *property == name) => {
+                self.settings.set(setting, value, origin);
+            }
+            "data_directory" => self.settings.set("log.dirs", format!("{value}/ottla"), origin),
+            "enable_sasl" => self.has_sasl = !is_off,
+            "kafka_enable_authorization" if is_off => {
+                self.settings.set("allow.everyone.if.no.acl.found", "true", origin)
+            }
+            "kafka_enable_authorization" => self.settings.set("authorizer.class.name", AUTHORIZER, origin),
+            "superusers" => {
+                let users = Vec::from_iter(elements.map(|user| format!("User:{user}")));
+                self.settings.set("super.users", users.join(";"), origin);
+            }
+            "sasl_mechanisms" => {
+                let names =
+                    elements.map(|name| if name == "SCRAM" { "SCRAM-SHA-256,SCRAM-SHA-512" } else { name });
+                self.settings.set("sasl.enabled.mechanisms", Vec::from_iter(names).join(","), origin);
+            }
+            "seed_servers" if value != "[]" => findings.refuse(format!("{origin}: {ONE_NODE}")),
+            _ if !is_off && may_protect(name) => {
+                findings.refuse(format!(
+                    "{origin}: Ottla cannot honour {}, which may protect the broker",
+                    name.escape_debug()
+                ));
+            }
+            _ => self.ignored.push(name.into()),
+        }
+    }
+}
+
+/// Whether a property can restrict access to something that Ottla serves.
+fn may_protect(name: &str) -> bool {
+    let other_parts = [
+        "admin",
+        "pandaproxy",
+        "rpc_",
+        "rpk.",
+        "cloud_storage_",
+        "schema_registry_client",
+        "http_authentication",
+    ];
+    let protections = ["tls", "sasl", "auth", "acl", "oidc", "_api", "nodelete", "noproduce"];
+    ["redpanda", "schema_registry"].contains(&name)
+        || (protections.iter().any(|it| name.contains(it))
+            && !other_parts.iter().any(|it| name.starts_with(it)))
+}
+
+fn add_listeners(flags: &Flags<'_>, has_sasl: bool, settings: &mut Settings) {
+    let mut listeners = flags.addresses("--kafka-addr", "REDPANDA_KAFKA_ADDRESS", "9092");
+    let mut advertised =
+        flags.addresses("--advertise-kafka-addr", "REDPANDA_ADVERTISE_KAFKA_ADDRESS", "9092");
+    if listeners.is_empty() {
+        let listener = advertised.first().map_or("PLAINTEXT", |it| it.listener);
+        listeners.push(Address { listener, host: "", port: "9092" });
+    }
+    advertised.retain(|it| it.host != "0.0.0.0");
+    let list = |all: &[Address<'_>]| {
+        Vec::from_iter(all.iter().map(|it| format!("{}://{}:{}", it.listener, it.host, it.port))).join(",")
+    };
+    settings.set("listeners", list(&listeners), Origin::Flag("--kafka-addr".into()));
+    settings.set("advertised.listeners", list(&advertised), Origin::Flag("--advertise-kafka-addr".into()));
+    let protocol = if has_sasl { "SASL_PLAINTEXT" } else { "PLAINTEXT" };
+    let protocols = Vec::from_iter(listeners.iter().map(|it| format!("{}:{protocol}", it.listener)));
+    settings.set_default("listener.security.protocol.map", protocols.join(","));
+    if has_sasl {
+        settings.set_default("authorizer.class.name", AUTHORIZER);
+    }
+}
+
+/// Redpanda always serves its registry, and asks for no password.
+fn add_registry(flags: &Flags<'_>, settings: &mut Settings) {
+    const FLAG: &str = "--schema-registry-addr";
+    let addresses = flags.addresses(FLAG, "REDPANDA_SCHEMA_REGISTRY_ADDRESS", "8081");
+    let addresses = addresses.iter().map(|Address { host, port, .. }| {
+        // The setting takes no other names. The name of the container stands for its only interface.
+        let is_name = host.starts_with(char::is_alphabetic) && *host != "localhost";
+        format!("{}:{port}", if is_name { "" } else { host })
+    });
+    settings.set("registry.listen", Vec::from_iter(addresses).join(","), Origin::Flag(FLAG.into()));
+    settings.set_default("registry.listen", ":8081");
+    settings.set_default("registry.security", "none");
+}
+
+const ONE_NODE: &str = "Ottla runs as one node: keep one service, without seeds";
+
+fn refuse_other_nodes(flags: &Flags<'_>, findings: &mut Findings) {
+    let mut own = flags.addresses("--advertise-rpc-addr", "REDPANDA_ADVERTISE_RPC_ADDRESS", "33145");
+    own.extend(flags.addresses("--rpc-addr", "REDPANDA_RPC_ADDRESS", "33145"));
+    let is_own = |seed: &Address<'_>| own.iter().any(|it| (it.host, it.port) == (seed.host, seed.port));
+    if !flags.addresses("--seeds", "REDPANDA_SEEDS", "33145").iter().all(is_own) {
+        findings.refuse(format!("--seeds names other nodes. {ONE_NODE}"));
+    }
+}

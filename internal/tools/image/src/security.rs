@@ -1,0 +1,83 @@
+//! Refuses the protections that Ottla cannot give, and decides what a missing authorizer means.
+
+use crate::{container::Container, findings::Findings, settings::Settings, stored::Stored, users};
+
+const AUTHORIZER: &str = "authorizer.class.name";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+const CALLBACK_HANDLER: &str = "sasl.server.callback.handler.class";
+
+/// The settings with a Java class that decides who may do what.
+const PLUGINS: [&str; 6] = [
+    CALLBACK_HANDLER,
+    "principal.builder.class",
+    "ssl.engine.factory.class",
+    "security.providers",
+    "create.topic.policy.class.name",
+    "alter.config.policy.class.name",
+];
+
+/// Reports the plugins. Returns whether one of them checks passwords, so that those in JAAS may mean something else.
+pub fn check_plugins(settings: &mut Settings, findings: &mut Findings) -> bool {
+    // This is the authorizer's name before Kafka 2.4.
+    if settings.get(AUTHORIZER) == Some("kafka.security.auth.SimpleAclAuthorizer") {
+        settings.set(AUTHORIZER, "kafka.security.authorizer.AclAuthorizer", settings.origin(AUTHORIZER));
+    }
+    let mut checks_passwords = false;
+    for (name, given) in
+        settings.iter().filter(|(name, _)| PLUGINS.iter().any(|plugin| name.ends_with(plugin)))
+    {
+        let class = given.value.trim();
+        let listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split('.').next());
+        // Ottla behaves like Kafka's own classes.
+        if !class.is_empty()
+            && !class.starts_with("org.apache.kafka.")
+            && !listener.is_some_and(|it| settings.is_controller(it))
+        {
+            findings.refuse_if_strict(format!(
+                "{}: Ottla cannot run the Java class {class:?}, so its checks are missing",
+                given.origin
+            ));
+            checks_passwords |= name.ends_with(CALLBACK_HANDLER);
+        }
+    }
+    checks_passwords
+}
+
+/// Without an authorizer, Kafka allows every client everything, whereas Ottla denies what no ACL allows. The image follows
+/// Kafka, unless the setup or its data may rely on Ottla's rule. Returns whether it follows Kafka.
+pub fn allow_without_authorizer(
+    container: &Container,
+    settings: &mut Settings,
+    has_users: bool,
+    stored: Option<&Stored>,
+    findings: &mut Findings,
+) -> bool {
+    let is_given = |name: &str| {
+        let variable = format!("OTTLA_SET_{}", name.to_uppercase().replace('.', "_"));
+        settings.get(name).is_some() || container.variable(&variable).is_some()
+    };
+    if !authenticates(settings) || is_given(AUTHORIZER) || is_given(ALLOW_EVERYONE) {
+        return false;
+    }
+    let has_own_admin =
+        users::has_admin_password(container, settings) || (is_given("super.users") && !has_users);
+    let follows_kafka =
+        stored.is_some_and(|it| it.follows_kafka() || (!has_own_admin && !it.may_have_rules()));
+    if follows_kafka {
+        settings.set_default(ALLOW_EVERYONE, "true");
+        findings.be_strict();
+    } else {
+        findings.warn(format!(
+            "there is no {AUTHORIZER}, but the broker checks ACLs, because it has a super user or earlier data. \
+             To allow every client everything, as Kafka would, set KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true"
+        ));
+    }
+    follows_kafka
+}
+
+fn authenticates(settings: &Settings) -> bool {
+    settings.client_listeners().iter().any(|(name, protocol)| {
+        let client_auth = settings.of_listener(name, "ssl.client.auth").unwrap_or_default();
+        protocol.sasl || (protocol.tls && client_auth.eq_ignore_ascii_case("required"))
+    })
+}

@@ -1,0 +1,133 @@
+//! The steps before the broker starts.
+
+use ottla_server::config::Config;
+use ottla_storage::SystemRandom;
+
+use crate::{
+    bitnami,
+    container::Container,
+    data::{self, Data},
+    findings::Findings,
+    listeners, nodes,
+    ports::HealthPorts,
+    redpanda, scram, security, server_file,
+    settings::Settings,
+    sources::{self, Entry},
+    stored::Stored,
+    users,
+};
+
+pub struct Start {
+    pub config: Config,
+    pub ports: HealthPorts,
+}
+
+/// Finds the broker's configuration, and writes it for other commands. `None` if the findings have a refusal.
+pub fn prepare(container: &Container, entry: Entry<'_>, findings: &mut Findings) -> Option<Start> {
+    let is_bitnami = bitnami::is_expected(container);
+    if is_bitnami || !matches!(entry, Entry::Launch) {
+        findings.be_strict();
+    }
+    let mut settings = sources::read(container, entry, findings);
+    if settings.get("broker.id").is_none() {
+        settings.set_default("node.id", "1");
+    }
+    listeners::complete(&mut settings);
+    if is_bitnami {
+        bitnami::complete(container, &mut settings, findings);
+    }
+
+    let data = data::choose(container, &settings, findings);
+    settings.remove_if(|name| ["log.dir", "log.dirs"].contains(&name));
+    let stored = stored(container, &settings, &data);
+    nodes::check_quorum(&settings, findings);
+    if let Some(stored) = &stored {
+        nodes::check_zookeeper(&settings, stored.is_new, findings);
+    }
+
+    let has_password_plugin = security::check_plugins(&mut settings, findings);
+    let mut users = users::take(container, entry, &mut settings, findings);
+    let follows_kafka = security::allow_without_authorizer(
+        container,
+        &mut settings,
+        !users.is_empty(),
+        stored.as_ref(),
+        findings,
+    );
+    if has_password_plugin {
+        users.clear();
+    }
+
+    let config = server_file::load(container, &settings, &container.locate(&data.dir), findings);
+    let mut config = findings.conclude().then_some(config)??;
+    if let Some(stored) = stored.filter(|_| follows_kafka) {
+        findings.require(
+            stored.follow_kafka().map_err(|error| format!("cannot write to {}: {error}", data.dir.display())),
+        )?;
+    }
+    write_file(container, server_file::path(container), &settings, findings);
+    if is_bitnami {
+        let client = bitnami::client_settings(container, &settings, &users);
+        for path in bitnami::CLIENT_FILES.into_iter().filter(|path| server_file::may_replace(container, path))
+        {
+            write_file(container, path, &client, findings);
+        }
+        if let Some((image, id)) = config.image.as_mut().zip(container.variable("KAFKA_KRAFT_CLUSTER_ID")) {
+            image.cluster_id = Some(id.into());
+        }
+    }
+    config.configured_users = users;
+    let ports = HealthPorts {
+        controllers: listeners::controller_ports(&settings),
+        redpanda_admin: matches!(entry, Entry::Redpanda(_)).then_some(redpanda::ADMIN_PORT),
+    };
+    Some(Start { config, ports })
+}
+
+/// Stores users in the data directory that a start with `entry` would use.
+///
+/// `kafka-configs.sh` gives the user's `name` apart from the credentials, and always sets the password. `kafka-storage.sh` gives
+/// none, and acts only until the first secured start, so that it neither resets a password nor brings back a removed user.
+pub fn add_scram_users(
+    container: &Container,
+    entry: Entry<'_>,
+    credentials: &[String],
+    name: Option<&str>,
+) -> Result<(), String> {
+    let random = SystemRandom::open().map_err(|error| error.to_string())?;
+    let users: Result<Vec<_>, _> = credentials.iter().map(|it| scram::parse(it, name, &random)).collect();
+    let users = users?.concat();
+    let mut findings = Findings::default();
+    findings.be_strict();
+    let settings = sources::read(container, entry, &mut findings);
+    let data = data::choose(container, &settings, &mut findings);
+    if !findings.conclude() {
+        return Err(findings.refusals.join("\n"));
+    }
+    let stored = stored(container, &settings, &data)
+        .ok_or("a cluster or a restored broker has its own users: use `ottla user add`")?;
+    if name.is_none() && stored.is_secured() {
+        return Ok(());
+    }
+    stored
+        .add_users(users)
+        .map_err(|error| format!("cannot store the users in {}: {error}", data.dir.display()))
+}
+
+/// `None` if the data is in a cluster, or will come from a bucket.
+fn stored(container: &Container, settings: &Settings, data: &Data) -> Option<Stored> {
+    let is_in_cluster =
+        container.variable("OTTLA_SET_CLUSTER_DATABASE").or(settings.get("cluster.database")).is_some();
+    let restore = container.variable("OTTLA_SET_BUCKET_RESTORE").or(settings.get("bucket.restore"));
+    let restores = data.is_new && restore.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    (!is_in_cluster && !restores).then(|| Stored { dir: container.locate(&data.dir), is_new: data.is_new })
+}
+
+/// The broker itself needs no file.
+fn write_file(container: &Container, path: &str, settings: &Settings, findings: &mut Findings) {
+    if let Err(error) = server_file::write(container, path, settings) {
+        findings.warn(format!(
+            "cannot write {path}: {error}. Commands in the container then need the broker's address"
+        ));
+    }
+}

@@ -1,0 +1,74 @@
+//! Reads and changes the security of a data directory before its broker starts.
+
+use std::{
+    error::Error,
+    fs::{self, File},
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::PathBuf,
+};
+
+use ottla_storage::{AccessMark, IfMarked, SecurityChange, SecurityStore, UserRow};
+use ottla_storage_local::{
+    RealDisk,
+    formats::access::{read_access, write_access},
+};
+use ottla_storage_tools::IdleState;
+
+/// An empty file. The tools for data directories know all names that begin like this one.
+const ALLOW_EVERYONE_FILE: &str = "access.state.everyone";
+
+pub struct Stored {
+    pub dir: PathBuf,
+    pub is_new: bool,
+}
+
+impl Stored {
+    /// Whether an earlier start has found that a missing authorizer means what it means in Kafka.
+    pub fn follows_kafka(&self) -> bool {
+        self.dir.join(ALLOW_EVERYONE_FILE).exists()
+    }
+
+    pub fn follow_kafka(&self) -> io::Result<()> {
+        if !self.follows_kafka() {
+            self.create_dir()?;
+            File::create(self.dir.join(ALLOW_EVERYONE_FILE))?;
+            File::open(&self.dir)?.sync_all()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a broker has required authentication for this data.
+    pub fn is_secured(&self) -> bool {
+        matches!(read_access(&RealDisk::new(false), &self.dir), Some(AccessMark::Secured { .. }))
+    }
+
+    /// Whether somebody may rely on the broker to check permissions. Data that cannot be read counts too.
+    pub fn may_have_rules(&self) -> bool {
+        let has_rules = || -> Result<bool, Box<dyn Error>> {
+            let rows = block_on(IdleState::open(&self.dir)?.security().load_security())??;
+            Ok(!rows.users.is_empty() || !rows.acls.is_empty())
+        };
+        !self.is_new && (self.is_secured() || has_rules().unwrap_or(true))
+    }
+
+    pub fn add_users(&self, users: Vec<UserRow>) -> Result<(), Box<dyn Error>> {
+        if !self.may_have_rules() {
+            self.follow_kafka()?;
+            // Without a mark, the data would look like secured data of an older version.
+            write_access(&RealDisk::new(false), &self.dir, &AccessMark::Open, IfMarked::Keep)?;
+        }
+        let state = IdleState::open_or_create(&self.dir)?;
+        Ok(block_on(
+            state.security().change_security(users.into_iter().map(SecurityChange::SetUser).collect()),
+        )??)
+    }
+
+    fn create_dir(&self) -> io::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)
+    }
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> io::Result<T> {
+    Ok(tokio::runtime::Builder::new_current_thread().build()?.block_on(future))
+}
