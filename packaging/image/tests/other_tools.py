@@ -3,7 +3,7 @@
 import json
 import re
 
-from engine import Container, Host, equal
+from engine import Container, Host, equal, run
 from kafka_image import SINGLE_NODE, start
 
 # No listener has the usual port.
@@ -59,8 +59,9 @@ def test_rpk_produces_and_consumes(host: Host) -> None:
     broker.shell("rpk topic create orders")
     broker.exec("rpk", "topic", "produce", "orders", "-k", "-k=1", "-H", "from:a:b", text=value + "\n")
     broker.shell("echo two | rpk topic produce orders")
-    first = {"key": "-k=1", "value": value, "headers": [{"key": "from", "value": "a:b"}]}
-    for offset, fields in enumerate([first, {"value": "two"}]):
+    first: dict[str, object] = {"key": "-k=1", "value": value, "headers": [{"key": "from", "value": "a:b"}]}
+    second: dict[str, object] = {"value": "two"}
+    for offset, fields in enumerate([first, second]):
         record = json.loads(broker.shell(f"rpk topic consume orders -n1 -o {offset}"))
         assert record.pop("timestamp") > 0
         equal(record, dict(fields, topic="orders", partition=0, offset=offset))
@@ -77,6 +78,18 @@ def test_rpk_logs_in_and_creates_users(host: Host) -> None:
     init.shell("""rpk cluster info --brokers broker -X user=shop -X 'pass=a =b'
         rpk cluster info --brokers broker --user mail --password other --sasl-mechanism scram-sha-512""")
     contains(init.shell("rpk cluster info --brokers broker -X pass=wrong", code=1), "(?i)authentication")
+
+
+def test_rpk_and_cub_use_tls(host: Host) -> None:
+    pem = run(*"""openssl req -x509 -newkey rsa:2048 -nodes -keyout - -subj /CN=broker
+        -addext subjectAltName=DNS:broker -addext basicConstraints=CA:FALSE""".split())
+    env = {"KAFKA_ADVERTISED_LISTENERS": "SSL://broker:9093", "KAFKA_SSL_KEYSTORE_LOCATION": "/broker.pem", "KAFKA_SSL_KEYSTORE_TYPE": "PEM"}
+    start(Container(host, "ottla-kafka", env, files={"/broker.pem": pem}))
+    init = neighbour(host, REDPANDA_BROKERS="broker:9093")
+    init.write("/ca.pem", pem[pem.index("-----BEGIN CERTIFICATE"):])
+    init.write("/client.properties", "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=/ca.pem\n")
+    contains(init.shell("cub kafka-ready -b broker:9093 -c /client.properties 1 60; rpk cluster info -X tls.ca=/ca.pem"), "broker  9093$")
+    contains(init.shell("rpk cluster info -X tls.enabled=true", code=1), "certificate")
 
 
 def test_unknown_calls_are_refused(host: Host) -> None:
