@@ -156,7 +156,7 @@ transcripts() {  # SUITE ADDRESS [JARS]
   [ $# -gt 2 ] || kafka_libs "$1"
   quiet_log4j log4j2.properties
   printf '%s\n' logger.clients.name=org.apache.kafka.clients logger.clients.level=OFF >> log4j2.properties  # their messages contain random numbers
-  python3 "$here/admin/transcripts.py" "$2" "${3:-$libs}" "$here/$1"/*.txt
+  python3 -B "$here/admin/transcripts.py" "$2" "${3:-$libs}" "$here/$1"/*.txt
 }
 
 # Makes a copy of a published crate's source the working directory.

@@ -31,7 +31,7 @@ public class Programs {
         broker = args[0];
         var answers = new DataOutputStream(new BufferedOutputStream(System.out));
         System.setOut(printer);
-        System.setErr(printer);
+        if (!Boolean.getBoolean("separate.errors")) System.setErr(printer);
         catchExits();
         var lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line; (line = lines.readLine()) != null; ) {
@@ -79,6 +79,7 @@ public class Programs {
     private static void prepare(String command, String[] words) throws Exception {
         switch (command) {
             case "produce" -> produce(words[0], Integer.parseInt(words[1]), Long.parseLong(words[2]), Integer.parseInt(words[3]));
+            case "input" -> System.setIn(new FileInputStream(words[0]));
             case "clean" -> clean();
             case "describe-by-id" -> describeById(words[0]);
             case "join" -> join(words[0], words[1], words[2], words.length > 3 ? words[3] : null);

@@ -20,35 +20,11 @@ With RECORD=1, output that does not match replaces the output in the transcript.
 import os
 import re
 import shlex
-import struct
-import subprocess
 import sys
 import time
 
-TOOLS = "org.apache.kafka.tools."
-PROGRAMS = {
-    "kafka-acls": TOOLS + "AclCommand",
-    "kafka-broker-api-versions": TOOLS + "BrokerApiVersionsCommand",
-    "kafka-client-metrics": TOOLS + "ClientMetricsCommand",
-    "kafka-cluster": TOOLS + "ClusterTool",
-    "kafka-configs": TOOLS + "ConfigCommand",
-    "kafka-console-share-consumer": TOOLS + "consumer.ConsoleShareConsumer",
-    "kafka-consumer-groups": TOOLS + "consumer.group.ConsumerGroupCommand",
-    "kafka-delete-records": TOOLS + "DeleteRecordsCommand",
-    "kafka-features": TOOLS + "FeatureCommand",
-    "kafka-get-offsets": TOOLS + "GetOffsetShell",
-    "kafka-groups": TOOLS + "GroupsCommand",
-    "kafka-leader-election": TOOLS + "LeaderElectionCommand",
-    "kafka-log-dirs": TOOLS + "LogDirsCommand",
-    "kafka-metadata-quorum": TOOLS + "MetadataQuorumCommand",
-    "kafka-reassign-partitions": TOOLS + "reassign.ReassignPartitionsCommand",
-    "kafka-share-consumer-perf-test": TOOLS + "ShareConsumerPerformance",
-    "kafka-share-groups": TOOLS + "consumer.group.ShareGroupCommand",
-    "kafka-topics": TOOLS + "TopicCommand",
-    "kafka-transactions": TOOLS + "TransactionsCommand",
-    "kafka-verifiable-share-consumer": TOOLS + "VerifiableShareConsumer",
-    "share": "queues.Share",  # queues/run compiles it into the working directory
-}
+from programs import PROGRAMS, Java
+
 # Text that differs from run to run, and its replacement.
 VARIABLE = [
     (re.compile(r"\[\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d+\]"), "[TIME]"),
@@ -77,25 +53,6 @@ NOT_IN_A_CLUSTER = "# Not in a cluster: "
 IS_CLUSTER = os.environ.get("BROKER_COUNT", "1") != "1"
 ADDRESS, JARS, TRANSCRIPTS = sys.argv[1], sys.argv[2], sys.argv[3:]
 ONLY = re.compile(os.environ.get("ONLY") or "")
-HERE = os.path.dirname(os.path.abspath(__file__))
-
-
-class Java:
-    """A Java process that runs Kafka's programs."""
-
-    def __init__(self):
-        options = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dlog4j2.configurationFile=log4j2.properties"]
-        command = ["java", *options, "-cp", JARS + "/*:.", HERE + "/Programs.java", ADDRESS]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-
-    def run(self, words):
-        self.process.stdin.write(("\t".join(words) + "\n").encode())
-        self.process.stdin.flush()
-        head = self.process.stdout.read(8)
-        if len(head) < 8:
-            sys.exit("the process of Kafka's programs ended")
-        code, size = struct.unpack(">ii", head)
-        return code, self.process.stdout.read(size).decode()
 
 
 def run(java, line):
@@ -187,7 +144,7 @@ def main():
         name = lambda part: f"{suite}: {section}: {part[0]}"
         if not any(isinstance(part, tuple) and ONLY.search(name(part)) for part in parts):
             continue
-        java = java or Java()
+        java = java or Java(ADDRESS, JARS)
         for i, part in enumerate(parts):
             if not isinstance(part, tuple):
                 continue

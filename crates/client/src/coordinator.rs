@@ -397,7 +397,7 @@ impl Coordinator {
         Error::refused(code, &doing, None).about(&topic.into(), Some(partition))
     }
 
-    async fn find(&self) -> Result<i32, Error> {
+    pub(crate) async fn find(&self) -> Result<i32, Error> {
         if let Some(broker) = *self.found.lock() {
             return Ok(broker);
         }

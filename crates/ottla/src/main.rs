@@ -62,6 +62,9 @@ fn main() -> ExitCode {
     if let Some(command) = kafka_image::Command::of_process() {
         return command.run();
     }
+    if let Some(code) = ottla_kafka_scripts::run_if_called() {
+        return code;
+    }
     let matches = args::with_home_paths(Args::command())
         .try_get_matches()
         .inspect_err(temporary::report_wrong_flags)

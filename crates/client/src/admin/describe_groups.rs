@@ -43,6 +43,8 @@ pub struct GroupDescription {
     pub assignor: String,
     /// The epoch, which grows with each rebalance. `None` for a classic group.
     pub epoch: Option<i32>,
+    /// The epoch of the target assignment. `None` for a classic group.
+    pub assignment_epoch: Option<i32>,
     /// The members, sorted by id.
     pub members: Vec<MemberDescription>,
 }
@@ -59,6 +61,8 @@ pub struct MemberDescription {
     pub client_id: String,
     /// The address that it connects from.
     pub client_host: String,
+    /// The member's epoch. `None` in a classic group.
+    pub epoch: Option<i32>,
     /// Its partitions, sorted. Empty if the assignment does not have the format that consumers use.
     pub assignment: Vec<(Arc<str>, i32)>,
     /// The partitions that it will have after the rebalance, sorted. `None` in a classic group and in a share group.
@@ -160,6 +164,7 @@ impl SplitRequest for DescribeGroups {
                 state: told.group_state.into(),
                 assignor: told.protocol_data.into(),
                 epoch: None,
+                assignment_epoch: None,
                 members,
             };
             (told.group_id.into(), result.map(|()| group))
@@ -204,6 +209,7 @@ impl SplitRequest for ConsumerGroupDescribe {
                 state: told.group_state.into(),
                 assignor: told.assignor_name.into(),
                 epoch: Some(told.group_epoch),
+                assignment_epoch: Some(told.assignment_epoch),
                 members: told.members.into_iter().map(kip848_member).collect(),
             };
             (told.group_id.into(), result.map(|()| Some(group)))
@@ -222,6 +228,7 @@ fn classic_member(told: DescribedGroupMember, protocol_type: &str) -> MemberDesc
         instance_id: told.group_instance_id.map(Into::into),
         client_id: told.client_id.into(),
         client_host: told.client_host.into(),
+        epoch: None,
         assignment: sorted(topics.into_iter().map(|it| (it.topic, it.partitions))),
         target_assignment: None,
     }
@@ -235,6 +242,7 @@ fn kip848_member(told: Member) -> MemberDescription {
         instance_id: told.instance_id.map(Into::into),
         client_id: told.client_id.into(),
         client_host: told.client_host.into(),
+        epoch: Some(told.member_epoch),
         assignment: partitions(told.assignment),
         target_assignment: Some(partitions(told.target_assignment)),
     }

@@ -53,6 +53,24 @@ impl Admin {
         Ok(listed.collect())
     }
 
+    /// The leader epochs that a group has committed with its offsets.
+    #[doc(hidden)]
+    #[boxed(Sync)]
+    pub async fn committed_leader_epochs(&self, group: &str) -> Result<Vec<((Arc<str>, i32), i32)>, Error> {
+        let coordinator = Coordinator::new(&self.kafka, group);
+        let commits =
+            coordinator.retry(self.kafka.deadline(), || coordinator.commits_with_epochs(None, false)).await?;
+        Ok(commits.into_iter().filter_map(|(partition, (_, epoch))| Some((partition, epoch?))).collect())
+    }
+
+    /// The id of the broker that coordinates a group.
+    #[doc(hidden)]
+    #[boxed(Sync)]
+    pub async fn group_coordinator(&self, group: &str) -> Result<i32, Error> {
+        let coordinator = Coordinator::new(&self.kafka, group);
+        coordinator.retry(self.kafka.deadline(), || coordinator.find()).await
+    }
+
     /// Commits offsets for a group that has no members, and creates the group if necessary. Returns the
     /// results in the given order. If a partition is named more than once, the last offset counts.
     ///

@@ -22,12 +22,16 @@ use crate::{config::IsolationLevel, error::Error, metadata::cluster::Cluster};
 const ONE_OFFSET_FROM: i16 = 1;
 /// The first version with isolation levels (KIP-98).
 const ISOLATION_FROM: i16 = 2;
+/// The first version that finds the largest timestamp (KIP-734). An older broker would return the first record.
+const MAX_TIMESTAMP_FROM: i16 = 7;
 /// The replica id that clients use.
 const CLIENT: i32 = -1;
 /// The protocol's number for the end of a partition.
 const LATEST: i64 = -1;
 /// The protocol's number for the beginning of a partition.
 const EARLIEST: i64 = -2;
+/// The protocol's number for the record with the largest timestamp.
+const MAX_TIMESTAMP: i64 = -3;
 /// The protocol's number for the high watermark when deleting records.
 const HIGH_WATERMARK: i64 = -1;
 
@@ -41,6 +45,8 @@ pub enum OffsetSpec {
     Latest,
     /// The first record with this timestamp or a later one. In milliseconds since 1970.
     Timestamp(i64),
+    /// The record with the largest timestamp. Requires Kafka 3.0.
+    MaxTimestamp,
 }
 
 impl OffsetSpec {
@@ -48,6 +54,7 @@ impl OffsetSpec {
         match self {
             Self::Earliest => EARLIEST,
             Self::Latest => LATEST,
+            Self::MaxTimestamp => MAX_TIMESTAMP,
             // Negative numbers have other meanings in the protocol.
             Self::Timestamp(timestamp) => timestamp.max(0),
         }
@@ -129,9 +136,17 @@ impl Admin {
         level: IsolationLevel,
         queries: Vec<(Arc<str>, i32, OffsetSpec)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
+        let has_max_timestamp = queries.iter().any(|(.., spec)| *spec == OffsetSpec::MaxTimestamp);
+        let queries = queries.into_iter().map(|(topic, partition, spec)| (topic, partition, (spec, level)));
+        let queries = Vec::from_iter(queries);
         match level {
-            IsolationLevel::ReadUncommitted => self.ask_leaders::<ListOffsets<false>, _>(queries).await,
-            IsolationLevel::ReadCommitted => self.ask_leaders::<ListOffsets<true>, _>(queries).await,
+            _ if has_max_timestamp => self.ask_leaders::<ListOffsets<MAX_TIMESTAMP_FROM>, _>(queries).await,
+            IsolationLevel::ReadUncommitted => {
+                self.ask_leaders::<ListOffsets<ONE_OFFSET_FROM>, _>(queries).await
+            }
+            IsolationLevel::ReadCommitted => {
+                self.ask_leaders::<ListOffsets<ISOLATION_FROM>, _>(queries).await
+            }
         }
     }
 
@@ -167,22 +182,22 @@ impl Admin {
     }
 }
 
-struct ListOffsets<const READ_COMMITTED: bool>;
+struct ListOffsets<const VERSION_MIN: i16>;
 
-impl<const READ_COMMITTED: bool> SplitRequest for ListOffsets<READ_COMMITTED> {
+impl<const VERSION_MIN: i16> SplitRequest for ListOffsets<VERSION_MIN> {
     type Key = Partition;
-    type Question = OffsetSpec;
+    type Question = (OffsetSpec, IsolationLevel);
     type Request = ListOffsetsRequest;
     type Answer = ListedOffset;
 
-    const VERSION_MIN: i16 = if READ_COMMITTED { ISOLATION_FROM } else { ONE_OFFSET_FROM };
+    const VERSION_MIN: i16 = VERSION_MIN;
 
     fn broker(cluster: &Cluster, (topic, partition): &Partition, _: u32) -> Result<i32, Error> {
         cluster.leader(topic, *partition)
     }
 
-    fn request(part: &[(&Partition, &OffsetSpec)]) -> ListOffsetsRequest {
-        let partition = |(partition_index, query): (i32, &OffsetSpec)| ListOffsetsPartition {
+    fn request(part: &[(&Partition, &Self::Question)]) -> ListOffsetsRequest {
+        let partition = |(partition_index, (query, _)): (i32, &Self::Question)| ListOffsetsPartition {
             partition_index,
             current_leader_epoch: -1,
             timestamp: query.number(),
@@ -195,7 +210,10 @@ impl<const READ_COMMITTED: bool> SplitRequest for ListOffsets<READ_COMMITTED> {
         };
         ListOffsetsRequest {
             replica_id: CLIENT,
-            isolation_level: READ_COMMITTED.into(),
+            isolation_level: part
+                .iter()
+                .any(|(_, (_, level))| *level == IsolationLevel::ReadCommitted)
+                .into(),
             topics: by_topic(part).into_iter().map(topic).collect(),
             ..ListOffsetsRequest::default()
         }
@@ -207,7 +225,7 @@ impl<const READ_COMMITTED: bool> SplitRequest for ListOffsets<READ_COMMITTED> {
 
     fn answers(
         response: ListOffsetsResponse,
-        _: &[(&Partition, &OffsetSpec)],
+        _: &[(&Partition, &Self::Question)],
     ) -> Result<Answers<Self>, Error> {
         let told = flatten(response.topics.into_iter().map(|it| (it.name, it.partitions)));
         let answers = told.map(|(topic, told)| {

@@ -190,6 +190,7 @@ impl SplitRequest for ShareGroupDescribe {
                 state: told.group_state.into(),
                 assignor: told.assignor_name.into(),
                 epoch: Some(told.group_epoch),
+                assignment_epoch: Some(told.assignment_epoch),
                 members,
             };
             (told.group_id.into(), result.map(|()| group))
@@ -235,6 +236,7 @@ fn member(told: Member) -> MemberDescription {
         instance_id: None,
         client_id: told.client_id.into(),
         client_host: told.client_host.into(),
+        epoch: Some(told.member_epoch),
         assignment: sorted(topics.map(|it| (it.topic_name, it.partitions))),
         target_assignment: None,
     }

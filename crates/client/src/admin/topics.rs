@@ -5,8 +5,8 @@ use ottla_protocol::{
     ErrorCode,
     messages::{
         create_topics::{
-            CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
-            CreateTopicsResponse,
+            CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreatableTopicResult,
+            CreateTopicsRequest, CreateTopicsResponse,
         },
         delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse},
     },
@@ -44,6 +44,7 @@ pub struct NewTopic {
     name: String,
     partitions: Option<i32>,
     replication_factor: Option<i16>,
+    assignments: Vec<Vec<i32>>,
     settings: Vec<(String, String)>,
 }
 
@@ -51,7 +52,13 @@ impl NewTopic {
     /// A topic with the broker's default numbers of partitions and replicas. Brokers before Kafka 2.4 require
     /// both numbers to be set.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), partitions: None, replication_factor: None, settings: Vec::new() }
+        Self {
+            name: name.into(),
+            partitions: None,
+            replication_factor: None,
+            assignments: Vec::new(),
+            settings: Vec::new(),
+        }
     }
 
     /// Sets the number of partitions.
@@ -66,6 +73,13 @@ impl NewTopic {
         self
     }
 
+    /// Chooses the brokers of each partition, instead of the numbers of partitions and replicas. The first broker is the
+    /// preferred leader.
+    pub fn assignments(mut self, assignments: impl IntoIterator<Item = Vec<i32>>) -> Self {
+        self.assignments = assignments.into_iter().collect();
+        self
+    }
+
     /// Sets a topic setting, such as `retention.ms`.
     pub fn setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.push((name.into(), value.into()));
@@ -73,7 +87,7 @@ impl NewTopic {
     }
 
     fn wants_defaults(&self) -> bool {
-        self.partitions.is_none() || self.replication_factor.is_none()
+        self.assignments.is_empty() && (self.partitions.is_none() || self.replication_factor.is_none())
     }
 
     fn creatable(&self) -> CreatableTopic {
@@ -82,10 +96,16 @@ impl NewTopic {
             value: Some(value.as_str().into()),
             ..CreatableTopicConfig::default()
         };
+        let assignment = |(partition_index, broker_ids)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids,
+            ..Default::default()
+        };
         CreatableTopic {
             name: self.name.as_str().into(),
             num_partitions: self.partitions.unwrap_or(BROKERS_DEFAULT.into()),
             replication_factor: self.replication_factor.unwrap_or(BROKERS_DEFAULT),
+            assignments: (0..).zip(self.assignments.clone()).map(assignment).collect(),
             configs: self.settings.iter().map(setting).collect(),
             ..CreatableTopic::default()
         }

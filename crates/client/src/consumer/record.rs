@@ -100,6 +100,11 @@ impl Record {
         self.timestamp
     }
 
+    /// Whether the broker has set the timestamp, and not the producer.
+    pub fn has_log_append_time(&self) -> bool {
+        self.batch.header.timestamp_type() == records::TimestampType::AppendTime
+    }
+
     /// The leader epoch when the record was appended (KIP-320).
     pub fn leader_epoch(&self) -> i32 {
         self.batch.header.leader_epoch.0

@@ -9,6 +9,7 @@ mod conditions;
 mod doctor;
 mod files;
 mod init;
+mod kafka_scripts;
 mod manners;
 mod mirror;
 mod oauth;

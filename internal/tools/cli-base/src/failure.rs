@@ -35,13 +35,15 @@ pub struct Failure {
     pub exit: Exit,
     /// Empty if there is nothing more to say.
     pub message: String,
+    /// The name of Kafka's error code, if a broker has sent one.
+    pub code_name: Option<&'static str>,
     pub(crate) hint: Option<String>,
 }
 
 impl Failure {
     /// A failure with this exit code.
     pub fn new(exit: Exit, message: impl Display) -> Self {
-        Self { exit, message: message.to_string(), hint: None }
+        Self { exit, message: message.to_string(), code_name: None, hint: None }
     }
 
     /// A failure with [`Exit::Failed`].
@@ -97,7 +99,8 @@ fn is_expired_client(error: &ottla_client::Error) -> bool {
 
 impl From<ottla_client::Error> for Failure {
     fn from(error: ottla_client::Error) -> Self {
-        let (exit, hint) = match (error.code_name().unwrap_or_default(), error.kind()) {
+        let code_name = error.code_name();
+        let (exit, hint) = match (code_name.unwrap_or_default(), error.kind()) {
             ("TOPIC_ALREADY_EXISTS", _) => (Exit::Failed, "Add --if-not-exists to accept an existing topic."),
             ("INVALID_REPLICATION_FACTOR", _) => {
                 (Exit::Failed, "Each replica needs a broker. `ottla cluster describe` lists the brokers.")
@@ -132,8 +135,8 @@ impl From<ottla_client::Error> for Failure {
                 (Exit::Failed, "`ottla cluster api-versions` shows what the brokers support.")
             }
             (_, ErrorKind::Config) => return Self::usage(error),
-            _ => return Self::other(error),
+            _ => return Self { code_name, ..Self::other(error) },
         };
-        Self::new(exit, in_words(&error)).hint(hint)
+        Self { code_name, ..Self::new(exit, in_words(&error)).hint(hint) }
     }
 }

@@ -14,7 +14,7 @@ pub mod acl_warnings;
 mod client_properties;
 pub mod consume;
 pub mod context;
-mod escapes;
+pub mod escapes;
 pub mod failure;
 pub mod interrupt;
 #[doc(hidden)]

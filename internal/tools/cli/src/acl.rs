@@ -21,7 +21,7 @@ use crate::{
 
 /// Permissions name MQTT topics with this prefix.
 pub(crate) const MQTT_PREFIX: &str = "mqtt:";
-const OPERATIONS: [(&str, AclOperation); 14] = [
+pub const OPERATIONS: [(&str, AclOperation); 14] = [
     ("all", AclOperation::All),
     ("read", AclOperation::Read),
     ("write", AclOperation::Write),
@@ -168,11 +168,11 @@ pub(crate) fn operation(given: &str) -> Result<AclOperation> {
     })
 }
 
-pub(crate) fn operation_name(operation: AclOperation) -> Option<&'static str> {
+pub fn operation_name(operation: AclOperation) -> Option<&'static str> {
     OPERATIONS.into_iter().find(|(_, it)| *it == operation).map(|(name, _)| name)
 }
 
-pub(crate) fn resource_name(kind: AclResourceType) -> &'static str {
+pub fn resource_name(kind: AclResourceType) -> &'static str {
     match kind {
         AclResourceType::Topic => "topic",
         AclResourceType::Group => "group",
@@ -182,6 +182,18 @@ pub(crate) fn resource_name(kind: AclResourceType) -> &'static str {
         AclResourceType::User => "user",
         _ => "unknown",
     }
+}
+
+/// The operations that a producer or a consumer needs on one type of resource, as in `kafka-acls.sh`.
+pub fn role_operations(kind: AclResourceType, is_producer: bool, is_consumer: bool) -> Vec<AclOperation> {
+    use AclOperation::{Create, Describe, Read, Write};
+    let (producer, consumer): (&[_], &[_]) = match kind {
+        AclResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
+        AclResourceType::Group => (&[], &[Read]),
+        AclResourceType::TransactionalId => (&[Write, Describe], &[]),
+        _ => (&[], &[]),
+    };
+    producer.iter().filter(|_| is_producer).chain(consumer.iter().filter(|_| is_consumer)).copied().collect()
 }
 
 async fn remove(flags: &Flags, consent: Consent, context: &Context) -> Result {
@@ -215,18 +227,9 @@ impl Flags {
         named.chain(self.cluster.then_some((Cluster, "kafka-cluster"))).collect()
     }
 
-    /// The operations for one type of resource. The roles are those of `kafka-acls.sh`.
+    /// The operations for one type of resource.
     fn operations(&self, kind: AclResourceType) -> Vec<AclOperation> {
-        use AclOperation::{Create, Describe, Read, Write};
-        let (producer, consumer): (&[_], &[_]) = match kind {
-            AclResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
-            AclResourceType::Group => (&[], &[Read]),
-            AclResourceType::TransactionalId => (&[Write, Describe], &[]),
-            _ => (&[], &[]),
-        };
-        let roles =
-            producer.iter().filter(|_| self.producer).chain(consumer.iter().filter(|_| self.consumer));
-        roles.chain(&self.operation).copied().collect()
+        [role_operations(kind, self.producer, self.consumer), self.operation.clone()].concat()
     }
 
     fn is_prefix(&self, kind: AclResourceType) -> bool {
@@ -329,7 +332,7 @@ fn kafkas_host(text: &str) -> String {
     }
 }
 
-fn warn_of_flaws(acls: &SortedSet<Acl>) {
+pub fn warn_of_flaws(acls: &SortedSet<Acl>) {
     for warning in SortedSet::from_iter(acls.iter().filter_map(never_matches)) {
         note(&format!("Warning: {warning}."));
     }

@@ -7,14 +7,14 @@
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
-mod acl;
+pub mod acl;
 mod apply;
 mod client_config;
 mod cluster;
-mod config;
+pub mod config;
 pub mod doctor;
 mod grant;
-mod group;
+pub mod group;
 pub mod habits;
 mod mqtt;
 pub mod password;
@@ -29,7 +29,7 @@ pub mod user;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::LocalBoxFuture};
 use ottla_cli_base::{consume, context, failure, interrupt, lookup, operator, produce, table};
 pub use ottla_cli_base::{
     home, own_broker, position, profile_file, properties, properties_file, terminal, text,
@@ -137,14 +137,19 @@ pub fn run(command: Command) -> ExitCode {
 }
 
 /// Runs a command on this thread. It may block, because the client has a thread of its own.
+pub fn block_on<T>(command: LocalBoxFuture<'_, T>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::other(format!("cannot start: {error}")))?;
+    spawn_on(runtime.handle(), terminal::show_waiting());
+    let outcome = runtime.block_on(command);
+    // A name lookup cannot be cancelled, and must not delay the exit.
+    runtime.shutdown_background();
+    Ok(outcome)
+}
+
 fn execute(options: &Options, run: impl AsyncFnOnce(&Context) -> Result) -> ExitCode {
     let outcome = Context::new(options).and_then(|context| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::other(format!("cannot start: {error}")))?;
-        spawn_on(runtime.handle(), terminal::show_waiting());
-        context.check(runtime.block_on(run(&context).boxed_local()));
-        // A name lookup cannot be cancelled, and must not delay the exit.
-        runtime.shutdown_background();
+        context.check(block_on(run(&context).boxed_local())?);
         Ok(context.exit())
     });
     terminal::clear_progress();

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Kafka's default for SCRAM.
-const ITERATIONS: i32 = 4096;
+pub const ITERATIONS: i32 = 4096;
 pub(crate) const MECHANISMS: [(ScramMechanism, &str); 2] =
     [(ScramMechanism::Sha256, "SCRAM-SHA-256"), (ScramMechanism::Sha512, "SCRAM-SHA-512")];
 

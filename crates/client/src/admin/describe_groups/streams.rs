@@ -76,6 +76,7 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         instance_id: it.instance_id.clone().map(Into::into),
         client_id: it.client_id.to_string(),
         client_host: it.client_host.to_string(),
+        epoch: Some(it.member_epoch),
         assignment: partitions(&it.assignment),
         target_assignment: Some(partitions(&it.target_assignment)),
     }));
@@ -86,6 +87,7 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         state: told.group_state.to_string(),
         assignor: told.assignor_name.clone().unwrap_or_default().into(),
         epoch: Some(told.group_epoch),
+        assignment_epoch: Some(told.assignment_epoch),
         members,
     }
 }

@@ -10,7 +10,7 @@ mod range;
 mod schemas;
 pub(crate) mod share;
 mod source;
-mod template;
+pub mod template;
 pub(crate) mod unreadable;
 
 use std::{
@@ -92,7 +92,7 @@ pub struct Flags {
     matching: Box<matching::Flags>,
     /// How to print a record [default: '%s\n']
     #[arg(long, short, value_name = "TEMPLATE", allow_hyphen_values = true)]
-    format: Option<Template>,
+    pub format: Option<Template>,
     /// Print the key and this text before each value
     #[arg(long, short = 'K', value_name = "TEXT", conflicts_with = "format")]
     key_separator: Option<Separator>,
@@ -174,14 +174,29 @@ pub async fn run(mut flags: Flags, context: &Context) -> Result {
     if let Some(group) = &flags.share {
         return share::run(group, &flags, context).await;
     }
-    let mut output = Output::new(&flags, context)?;
-    let mut source = Source::open(&flags, context).await?;
+    print_topics(&flags, context).await.map(drop)
+}
+
+/// How [`print_topics`] has ended.
+pub struct Printed {
+    pub count: u64,
+    pub is_interrupted: bool,
+    /// Whether `--idle` has ended it.
+    pub is_idle: bool,
+}
+
+/// [`run`] without `--ordered` and `--share`.
+#[boxed(?Send)]
+pub async fn print_topics(flags: &Flags, context: &Context) -> Result<Printed> {
+    let mut output = Output::new(flags, context)?;
+    let mut source = Source::open(flags, context).await?;
     output.decoder.connect(&source.admin);
     let interrupt = Interrupt::listen()?;
     terminal::take_over_progress();
-    context.check(copy(&mut source, &mut output, &interrupt, &flags, context).await);
+    context.check(copy(&mut source, &mut output, &interrupt, flags, context).await);
     context.check(output.flush());
-    source.note_compaction(&flags).await;
+    source.note_compaction(flags).await;
+    let is_complete = is_done(&source, &output, flags);
     let closed = source.close().await;
     // A member that could not join repeats its error, and has nothing to commit.
     if output.has_read() || context.exit() == Exit::Success {
@@ -194,7 +209,9 @@ pub async fn run(mut flags: Flags, context: &Context) -> Result {
     if interrupt.has_arrived() && !flags.quiet {
         terminal::note(&format!("{}.", output.summary()));
     }
-    Ok(())
+    let is_interrupted = interrupt.has_arrived();
+    let is_idle = !is_complete && !is_interrupted && !output.is_closed() && context.exit() == Exit::Success;
+    Ok(Printed { count: output.count(), is_interrupted, is_idle })
 }
 
 async fn view(topics: &[String], context: &Context) -> Result<String> {

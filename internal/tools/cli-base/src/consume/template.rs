@@ -22,7 +22,7 @@ pub const HELP: &str = r"A TEMPLATE has text, the escapes \n \r \t \0 \\ \xNN %%
 
 /// A parsed template.
 #[derive(Clone, Debug)]
-pub struct Template(Vec<Part>);
+pub struct Template(pub Vec<Part>);
 
 /// How the bytes of a record are shown.
 #[derive(Clone, Copy)]
@@ -34,11 +34,15 @@ pub struct Appearance<'a> {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Part {
+pub enum Part {
     Text(Vec<u8>),
     Value,
     Key,
     Headers,
+    /// The headers as Kafka's console consumer prints them, with this text between them.
+    ConsoleHeaders(Vec<u8>),
+    /// The timestamp after the name of its type.
+    ConsoleTimestamp,
     Topic,
     Partition,
     Offset,
@@ -83,18 +87,25 @@ impl Template {
         let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |it| it.len() as i32);
         let key = || decoded.key.as_deref().map(str::as_bytes).or(record.key());
         let value = decoded.value.as_deref().map(str::as_bytes).or(record.value());
+        let headers = |out: &mut Vec<u8>, between: &[u8], after_name: u8, query: &mut Query| {
+            for (index, header) in record.headers().enumerate() {
+                out.extend_from_slice(if index > 0 { between } else { b"" });
+                appearance.write_matches(out, Some(header.name.as_bytes()), Scope::Header, query);
+                out.push(after_name);
+                appearance.write_matches(out, header.value, Scope::Header, query);
+            }
+        };
         for part in &self.0 {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
                 Part::Value => appearance.write_matches(out, value, Scope::Value, query),
                 Part::Key => appearance.write_matches(out, key(), Scope::Key, query),
-                Part::Headers => {
-                    for (index, header) in record.headers().enumerate() {
-                        out.extend((index > 0).then_some(b','));
-                        appearance.write_matches(out, Some(header.name.as_bytes()), Scope::Header, query);
-                        out.push(b'=');
-                        appearance.write_matches(out, header.value, Scope::Header, query);
-                    }
+                Part::Headers => headers(out, b",", b'=', query),
+                Part::ConsoleHeaders(_) if record.headers().len() == 0 => display(out, "NO_HEADERS"),
+                Part::ConsoleHeaders(separator) => headers(out, separator, b':', query),
+                Part::ConsoleTimestamp => {
+                    let kind = if record.has_log_append_time() { "LogAppendTime" } else { "CreateTime" };
+                    display(out, format_args!("{kind}:{}", record.timestamp()));
                 }
                 Part::Topic => appearance.write(out, Some(record.topic().as_bytes())),
                 Part::Partition => display(out, record.partition()),

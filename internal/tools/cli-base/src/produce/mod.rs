@@ -62,13 +62,13 @@ pub struct Flags {
     key: Option<String>,
     /// Each line has a key before this text, such as : or '\t'
     #[arg(long, short = 'K', value_name = "TEXT")]
-    key_separator: Option<Separator>,
+    pub key_separator: Option<Separator>,
     /// A header for every record. Can be repeated
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     header: Vec<String>,
     /// Each line starts with headers, as in a=1,b=2, and then this text
     #[arg(long, value_name = "TEXT")]
-    header_separator: Option<Separator>,
+    pub header_separator: Option<Separator>,
     /// A key, value or header value that equals this text is null
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
@@ -106,6 +106,17 @@ pub struct Flags {
     /// Print no report unless something fails
     #[arg(long, short)]
     quiet: bool,
+    #[arg(skip)]
+    pub console: Option<Box<ConsoleSyntax>>,
+}
+
+/// How Kafka's console producer reads a line. That program never prints a report.
+#[derive(Debug)]
+pub struct ConsoleSyntax {
+    pub between_headers: Separator,
+    pub after_header_name: Separator,
+    /// Whether a line may lack its key, its headers or the value of a header.
+    pub allows_missing_parts: bool,
 }
 
 /// Sends the input up to its end or the first failure, and reports the outcomes.
@@ -155,7 +166,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     if acks(&flags, context) == "0" {
         outcomes.maybe_written += std::mem::take(&mut outcomes.written);
     }
-    if flags.quiet && context.exit() == Exit::Success {
+    if flags.console.is_some() || flags.quiet && context.exit() == Exit::Success {
         Ok(())
     } else {
         outcomes.print(&flags.topic, context)

@@ -5,7 +5,7 @@ use memchr::memmem::Finder;
 use ottla_client::{Record, producer::Header};
 use ottla_schema::Part;
 
-use super::{Flags, encode::Encoder};
+use super::{ConsoleSyntax, Flags, encode::Encoder};
 use crate::{
     failure::{Exit, Failure, Result},
     json_record,
@@ -64,21 +64,30 @@ impl<'a> Parser<'a> {
             return Ok(None);
         }
         let mut record = self.fixed.clone();
+        let allows_missing_parts = self.flags.console.as_ref().is_some_and(|it| it.allows_missing_parts);
         if let Some(separator) = &self.header_separator {
-            let list = take_before(&mut line, separator).ok_or_else(|| {
-                Failure::usage("the header separator is missing")
-                    .hint("A line without headers starts with the separator.")
-            })?;
+            let list = take_before(&mut line, separator)
+                .or(allows_missing_parts.then(Bytes::new))
+                .ok_or_else(|| {
+                    Failure::usage("the header separator is missing")
+                        .hint("A line without headers starts with the separator.")
+                })?;
             let list = self.flags.unless_null(list).unwrap_or_default();
-            for header in list.split(|byte| *byte == b',').filter(|it| !it.is_empty()) {
-                record.headers.push(self.header(list.slice_ref(header))?);
+            if let Some(syntax) = &self.flags.console {
+                record.headers.extend(self.console_headers(list, syntax)?);
+            } else {
+                for header in list.split(|byte| *byte == b',').filter(|it| !it.is_empty()) {
+                    record.headers.push(self.header(list.slice_ref(header))?);
+                }
             }
         }
         match self.key_separator.as_ref().map(|separator| take_before(&mut line, separator)) {
             Some(Some(key)) => record.key = self.flags.unless_null(key),
-            Some(None) if self.flags.key.is_none() => {
-                return Err(Failure::usage("the key separator is missing")
-                    .hint("Add --key to give such lines a key."));
+            Some(None) if self.flags.key.is_none() && !allows_missing_parts => {
+                return Err(Failure::usage("the key separator is missing").hint(match self.flags.console {
+                    Some(_) => "Add --property ignore.error=true to send such lines without a key.",
+                    None => "Add --key to give such lines a key.",
+                }));
             }
             _ => {}
         }
@@ -90,10 +99,29 @@ impl<'a> Parser<'a> {
     /// Reads `name=value` as kcat prints it, or `name:value` as Kafka's tools do.
     fn header(&self, text: Bytes) -> Result<Header> {
         let end = memchr::memchr2(b'=', b':', &text);
-        let name = str::from_utf8(&text[..end.unwrap_or(text.len())]);
+        self.header_of(&text[..end.unwrap_or(text.len())], end.map(|end| text.slice(end + 1..)))
+    }
+
+    fn console_headers(&self, mut list: Bytes, syntax: &ConsoleSyntax) -> Result<Vec<Header>> {
+        let [between, after_name] =
+            [&syntax.between_headers, &syntax.after_header_name].map(|it| Finder::new(&it.0));
+        let mut headers = Vec::new();
+        while !list.is_empty() {
+            let mut text = take_before(&mut list, &between).unwrap_or_else(|| std::mem::take(&mut list));
+            headers.push(match take_before(&mut text, &after_name) {
+                Some(name) => self.header_of(&name, Some(text))?,
+                None if syntax.allows_missing_parts => self.header_of(&text, None)?,
+                None => return Err(Failure::usage("a header lacks the separator after its name")),
+            });
+        }
+        Ok(headers)
+    }
+
+    fn header_of(&self, name: &[u8], value: Option<Bytes>) -> Result<Header> {
+        let name = str::from_utf8(name);
         Ok(Header {
             name: name.map_err(|_| Failure::usage("the name of a header is not UTF-8"))?.into(),
-            value: end.and_then(|end| self.flags.unless_null(text.slice(end + 1..))),
+            value: value.and_then(|it| self.flags.unless_null(it)),
         })
     }
 

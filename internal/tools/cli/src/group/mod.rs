@@ -2,8 +2,8 @@
 
 pub mod lag;
 pub mod offsets_file;
-mod portions;
-mod reset;
+pub mod portions;
+pub mod reset;
 mod show;
 
 use std::{collections::HashMap, str::FromStr};
@@ -70,7 +70,7 @@ pub enum Command {
 /// Partitions of a topic.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    topic: String,
+    pub topic: String,
     /// Empty for all.
     partitions: Vec<i32>,
 }
@@ -212,7 +212,7 @@ async fn remove_members(admin: &Admin, id: &str, names: &[String], context: &Con
 }
 
 /// The selected partitions, sorted and each once.
-async fn selected(admin: &Admin, selections: &[Selection]) -> Result<Vec<lookup::Partition>> {
+pub async fn selected(admin: &Admin, selections: &[Selection]) -> Result<Vec<lookup::Partition>> {
     let names: Vec<_> = selections.iter().map(|it| it.topic.clone()).collect();
     let topics = lookup::topics(admin, &names).await?;
     let topics: HashMap<_, _> = topics.iter().map(|it| (&it.name, it)).collect();
@@ -232,7 +232,8 @@ async fn find(admin: &Admin, id: &str) -> Result<GroupDescription> {
     }
 }
 
-fn is_missing(error: &ottla_client::Error) -> bool {
+/// Whether an error says that a group does not exist.
+pub fn is_missing(error: &ottla_client::Error) -> bool {
     error.code_name() == Some("GROUP_ID_NOT_FOUND")
 }
 

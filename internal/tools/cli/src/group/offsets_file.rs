@@ -11,7 +11,7 @@ use crate::{
     text::{self, Fallback},
 };
 
-const FILE_MIB_MAX: u64 = 64;
+pub const FILE_MIB_MAX: u64 = 64;
 const COLUMNS_MAX: usize = 1000;
 /// The headings of the offset, in lower case and with only their letters. The second group counts if the first is missing.
 const OFFSET_HEADINGS: [&[&str]; 2] =
@@ -161,7 +161,7 @@ fn parse(text: &str) -> Result<(GroupOffsets, Option<String>), Fault> {
 }
 
 /// Splits a row at the separators outside of quotes.
-fn split(row: &str, separator: char) -> Vec<&str> {
+pub fn split(row: &str, separator: char) -> Vec<&str> {
     let mut is_quoted = false;
     let fields = row.splitn(COLUMNS_MAX, |char| {
         is_quoted ^= char == '"';

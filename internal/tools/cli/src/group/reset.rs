@@ -149,7 +149,8 @@ async fn wanted(admin: &Admin, flags: &Flags, committed: &GroupOffsets) -> Resul
     })
 }
 
-fn selections(offsets: &GroupOffsets) -> Vec<Selection> {
+/// The partitions of these offsets, by topic.
+pub fn selections(offsets: &GroupOffsets) -> Vec<Selection> {
     let partitions: Vec<_> = offsets.keys().collect();
     let topics = partitions.chunk_by(|one, other| one.0 == other.0);
     topics
