@@ -20,15 +20,16 @@ def contains(text: str, pattern: str) -> None:
     assert re.search(pattern, text, re.MULTILINE), f"{text!r} lacks {pattern}"
 
 
-def test_rpk_is_healthy_only_while_the_broker_answers(host: Host) -> None:
+def test_rpk_is_healthy_only_if_a_broker_answers(host: Host) -> None:
     broker, init = start(Container(host, "ottla-kafka", command=REDPANDA)), neighbour(host)
-    addresses = "-X admin.hosts=broker:9644", "--api-urls broker", "--brokers=broker:29092"
     broker.shell("set -o pipefail; rpk cluster health | grep -qE 'Healthy:.+true'")
-    for address in addresses:
+    for address in "-X admin.hosts=broker:9644", "--api-urls broker", "--brokers=broker:29092":
         contains(init.shell(f"rpk cluster health --exit-when-healthy {address}"), "^Healthy: +true$")
+    # An orphan of each health check would stay as a zombie.
+    parents = broker.shell("rpk cluster health --brokers localhost > /dev/null; cub sr-ready localhost 8081 60; ps -o ppid")
+    assert "1" not in parents.split(), parents
     contains(broker.shell("rpk cluster info"), r"^BROKERS\n=======\nID    HOST    PORT\n0\*    broker  29092$")
-    broker.stop()
-    for address in "", *addresses:
+    for address in "", "--brokers localhost:29092", "-X admin.hosts=broker:8081":
         equal(init.shell(f"rpk cluster health {address} || echo $?"), "1\n")
     equal(init.shell("rpk cluster info || echo $?; rpk topic list || echo $?"), "1\n1\n")
     init.shell("rpk topic delete orders", code=1)
@@ -77,7 +78,7 @@ def test_rpk_logs_in_and_creates_users(host: Host) -> None:
     broker.shell("rpk acl user create mail -p other --user root --password secret")
     init.shell("""rpk cluster info --brokers broker -X user=shop -X 'pass=a =b'
         rpk cluster info --brokers broker --user mail --password other --sasl-mechanism scram-sha-512""")
-    contains(init.shell("rpk cluster info --brokers broker -X pass=wrong", code=1), "(?i)authentication")
+    contains(init.shell("rpk cluster info --brokers broker -X pass=wrong", code=1), "refused the credentials")
 
 
 def test_rpk_and_cub_use_tls(host: Host) -> None:
