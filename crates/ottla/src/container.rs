@@ -5,7 +5,7 @@ use std::{env, fs, path::Path};
 use ottla_cli::terminal::quoted;
 use ottla_server::config::Config;
 use rustix::{
-    fs::{Access, access},
+    fs::{Access, StatVfsMountFlags, access, statvfs},
     io::Errno,
     process::{getgid, getuid},
 };
@@ -18,15 +18,15 @@ pub fn data_advice(data: &Path) -> Option<String> {
     let (user, group) = (getuid().as_raw(), getgid().as_raw());
     let data = data.display().to_string();
     let data = quoted(&data);
-    paths.find_map(|path| match access(&path, Access::WRITE_OK) {
-        Err(Errno::ROFS) => Some(format!("Mount a writable volume at {data}, as with `-v ottla:{data}`.")),
-        Err(Errno::ACCESS) => Some(format!(
-            "The container runs as {user}:{group}, who cannot write to {}. Run `chown -R {user}:{group}` on the directory \
-             that you mount at {data}, or run the container as its owner with --user. In Kubernetes, set fsGroup.",
-            path.display()
-        )),
-        _ => None,
-    })
+    if statvfs(nearest).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY)) {
+        return Some(format!("Mount a writable volume at {data}, as with `-v ottla:{data}`."));
+    }
+    let path = paths.find(|path| access(path, Access::WRITE_OK) == Err(Errno::ACCESS))?;
+    Some(format!(
+        "The container runs as {user}:{group}, who cannot write to {}. Run `chown -R {user}:{group}` on the directory \
+         that you mount at {data}, or run the container as its owner with --user. In Kubernetes, set fsGroup.",
+        path.display()
+    ))
 }
 
 /// For a broker of a cluster, which has no data directory for its temporary files.
