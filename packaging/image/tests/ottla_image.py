@@ -31,7 +31,7 @@ def test_our_compose_file(host: Host) -> None:
     topics = broker.exec("ottla", "topic", "list", "-o", "plain").splitlines()
     equal([line.split()[:2] for line in topics], [["logs", "1"], ["orders", "6"]])
     round_trip("localhost:9092", "localhost:9092")
-    round_trip("ottla:9092", f"{broker.address}:9092", Container(host, "ottla", name="app", network=compose.network))
+    round_trip("ottla:9092", f"{broker.name}:9092", Container(host, "ottla", name="app", network=compose.network))
     equal((broker.root / "var/lib/ottla/state.db").stat().st_uid, 65532)
     broker.stop()
     compose.run("down")
