@@ -17,6 +17,8 @@ const FIRST: &str = "OTTLA_SEED";
 const COUNT: &str = "OTTLA_SEEDS";
 /// Set in the process of a run, to its seed.
 const RUN: &str = "OTTLA_OWN_PROCESS";
+/// glibc counts its arenas, and the freed blocks that a thread caches, as memory in use. That cache slowly grows to 240 KB.
+const EXACT_HEAP: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=0:glibc.malloc.arena_max=1");
 /// A thread that never calls the scheduler would stop a simulation for ever. So its process ends after this much CPU time.
 const CPU_SECONDS_MAX: u64 = 600;
 
@@ -67,7 +69,7 @@ pub fn check_seed_repeats(usual: u64, body: fn(u64)) {
 
 /// Runs `body` in a simulation with this seed. All calls in one test must have the same `body`.
 pub fn run_seed(seed: u64, body: &(dyn Fn(u64) + Sync)) -> Outcome {
-    let Some(seed) = number(RUN) else { return run_again(seed) };
+    let Some(seed) = number(RUN) else { return run_again(seed, &[]) };
     static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
     // The usual message has the system's number for the thread, which differs between runs.
     panic::set_hook(Box::new(|panic| {
@@ -97,7 +99,7 @@ pub fn in_own_process(body: fn()) {
         body();
         process::exit(0);
     }
-    let Outcome { has_passed, output } = run_again(0);
+    let Outcome { has_passed, output } = run_again(0, &[EXACT_HEAP]);
     assert!(has_passed, "{output}");
     print!("{output}");
 }
@@ -107,10 +109,10 @@ fn report(seed: u64, Outcome { has_passed, output }: &Outcome) {
     print!("seed {seed}: {output}");
 }
 
-fn run_again(seed: u64) -> Outcome {
+fn run_again(seed: u64, variables: &[(&str, &str)]) -> Outcome {
     let mut command = Command::new(env::current_exe().expect("a test has a program"));
     command.args(["--exact", &test_name(), "--include-ignored", "--nocapture", "--test-threads=2"]);
-    command.env(RUN, format!("{seed:020}")).stdin(Stdio::null());
+    command.env(RUN, format!("{seed:020}")).envs(variables.iter().copied()).stdin(Stdio::null());
     // SAFETY: between fork and exec, the closure only makes system calls.
     unsafe {
         command.pre_exec(|| {
