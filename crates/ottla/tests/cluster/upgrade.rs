@@ -40,6 +40,8 @@ fn upgrade(mut deployment: Deployment) -> Trial {
     deployment.brokers.iter_mut().for_each(|broker| broker.binary = Some(old.clone()));
     deployment.start_missing();
     let old_answers_calls = deployment.sql(CALLABLE_BROKERS).trim() != "0";
+    let old_knows_format_3 =
+        deployment.sql("SELECT count(*) > 0 FROM counter WHERE name LIKE 'format 3:%'") == "t";
     let mut trial = Trial::on(deployment);
     // Each release takes over from the other after a stop and after a crash. One broker goes back on the way.
     for (at, signal, is_new, new_brokers) in [
@@ -57,7 +59,11 @@ fn upgrade(mut deployment: Deployment) -> Trial {
         );
         let callable = if old_answers_calls { "3" } else { new_brokers };
         assert_eq!(trial.deployment.sql(CALLABLE_BROKERS).trim(), callable);
-        assert!(new_brokers == "3" || trial.deployment.sql("SELECT to_regclass('chunk_1')").is_empty());
+        assert!(
+            old_knows_format_3
+                || new_brokers == "3"
+                || trial.deployment.sql("SELECT to_regclass('chunk_1')").is_empty()
+        );
         println!(
             "{signal:?} to broker {}: a stall of {:.2?}, then {new_brokers} new brokers",
             at + 1,
