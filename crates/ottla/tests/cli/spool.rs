@@ -9,6 +9,7 @@ use std::{
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter};
 
 use super::shell::Shell;
+use crate::serve::data_of_3d8350f::unpack;
 
 /// The long time limit keeps a busy machine from leaving lines in the spool.
 const PRODUCE: &str = "ottla produce t --spool s --timeout 50s -o plain 2>>errors";
@@ -51,6 +52,19 @@ fn lines_arrive_once_and_in_order_after_an_outage_and_a_kill() {
     let _hook = cluster.on_request(Filter::api(ApiKey::PRODUCE).times(2), Action::LoseAnswer);
     shell.check(&format!("echo 12002 | {PRODUCE}; {CONSUME} | cmp - <(seq 12002); ls s/t"), "t\t12002\t0\t0");
     assert!((0..4).any(|partition| cluster.offsets("t", partition).1 == 12002));
+}
+
+/// The spool has the folders of two commands. The first was killed, and had already sent one of its three lines.
+#[test]
+fn the_unsent_lines_of_4f40bbb_arrive_with_their_times() {
+    let (_cluster, shell) = start(1);
+    let dir = unpack("4f40bbb-spool.tar.gz");
+    let produce = format!("ottla produce logs --spool {}/spool --timeout 50s -o plain", dir.path().display());
+    shell.check(&format!("{produce} </dev/null 2>errors"), "logs\t3\t0\t0");
+    shell.check(
+        r"ottla consume logs --until end -f '%T %s\n'",
+        "1735801179507 first\n1735801179507 second\n1735801179694 third",
+    );
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! New brokers can use the databases and buckets of released versions. `serve::data_of_3d8350f` and
-//! `serve::data_of_445ca8d` list their contents.
+//! New brokers can use the databases and buckets of released versions. The modules `serve::data_of_*` list their contents.
 
 use std::{
     fs,
@@ -14,6 +13,7 @@ use ottla_testing_internal::{Signal, eventually};
 use super::deployment::Deployment;
 use crate::serve::{
     data_of_3d8350f::{MQTT, SETTINGS, check_whole, restart_producer, unpack},
+    data_of_4f40bbb,
     data_of_445ca8d::{check_deliveries, check_stored},
 };
 
@@ -66,14 +66,28 @@ fn check_before_and_after_a_restart(deployment: &mut Deployment, check: fn(Socke
     check(deployment.brokers[0].address);
 }
 
-fn check_445ca8d(archive: &str) {
-    let mut deployment = restore(archive, [SETTINGS, MQTT].concat().leak());
+fn check_with_deliveries(
+    archive: &str,
+    arguments: &[&'static str],
+    check_stored: fn(SocketAddr),
+) -> Deployment {
+    let mut deployment = restore(archive, [SETTINGS, MQTT, arguments].concat().leak());
     check_before_and_after_a_restart(&mut deployment, check_stored);
     let output = deployment.brokers[0].output();
     let line = output.lines().find_map(|line| line.trim().strip_prefix("mqtt ")).unwrap();
     let mqtt: SocketAddr = line.trim().parse().unwrap();
     assert!(eventually(|| TcpStream::connect(mqtt).is_ok()), "the broker serves MQTT");
     check_deliveries(deployment.brokers[0].address, mqtt);
+    deployment
+}
+
+fn check_445ca8d(archive: &str) {
+    check_with_deliveries(archive, &[], |broker| check_stored(broker, &[]));
+}
+
+fn check_4f40bbb(archive: &str, arguments: &[&'static str]) {
+    let deployment = check_with_deliveries(archive, arguments, data_of_4f40bbb::check_stored);
+    data_of_4f40bbb::check_pages(deployment.brokers[0].address);
 }
 
 #[test]
@@ -93,4 +107,17 @@ fn a_database_of_445ca8d_with_its_bucket_opens_completely() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_database_of_445ca8d_without_a_bucket_opens_completely() {
     check_445ca8d("445ca8d-without-bucket.tar.gz");
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_4f40bbb_with_its_bucket_opens_completely() {
+    // The bucket names the address of the original database.
+    check_4f40bbb("4f40bbb-cluster.tar.gz", &["--set=cluster.bucket.takeover=1a8b57bc1c032d20-64"]);
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_4f40bbb_without_a_bucket_opens_completely() {
+    check_4f40bbb("4f40bbb-without-bucket.tar.gz", &[]);
 }

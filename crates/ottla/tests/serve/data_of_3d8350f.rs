@@ -133,13 +133,13 @@ fn check_records(broker: SocketAddr) {
 }
 
 /// The records without a key at these offsets, as [`read`] returns them.
-fn named(word: &str, offsets: impl IntoIterator<Item = i64>) -> Vec<String> {
+pub fn named(word: &str, offsets: impl IntoIterator<Item = i64>) -> Vec<String> {
     let line = |offset| format!("{offset} {} null {word} {offset}", FIRST_TIME + offset);
     offsets.into_iter().map(line).collect()
 }
 
 /// The offset, timestamp, key and value of each record.
-fn read(broker: SocketAddr, arguments: &str) -> Vec<String> {
+pub fn read(broker: SocketAddr, arguments: &str) -> Vec<String> {
     run(&format!(r"consume {arguments} -b {broker} --timeout 60s --null null -f %o\t%T\t%k\t%s\n"))
 }
 
@@ -162,8 +162,12 @@ pub fn run(command: &str) -> Vec<String> {
 }
 
 pub fn start(dir: &Path) -> Ottla {
+    start_with(dir, &[])
+}
+
+pub fn start_with(dir: &Path, arguments: &[&str]) -> Ottla {
     let own = ["--listen=SASL_PLAINTEXT://127.0.0.1:0", "--set=http.listen=off"];
-    Ottla::start(dir, &[SETTINGS, MQTT, &own].concat())
+    Ottla::start(dir, &[SETTINGS, MQTT, &own, arguments].concat())
 }
 
 pub fn check_login(broker: &Ottla) {

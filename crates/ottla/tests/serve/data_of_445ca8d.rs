@@ -18,12 +18,14 @@ use std::{net::SocketAddr, path::Path};
 use ottla_lean::LeanSort;
 use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
 use ottla_testing_internal::{Signal, TestClient};
+use tempfile::TempDir;
 
 use super::{
     client::{Client, Hello},
     data_of_3d8350f::{
-        ask, check_login, check_mirror, check_mqtt, check_whole, restart_producer, run, start, unpack,
+        ask, check_login, check_mirror, check_mqtt, check_whole, restart_producer, run, start_with, unpack,
     },
+    process::Ottla,
 };
 
 const MORE_TOPICS: &[&str] = &["all-transfers", "jobs", "later", "transfers", "typed"];
@@ -80,9 +82,9 @@ const RELEASED: &[(&str, &[&str])] = &[
     ("consume reminders --until end", &["due"]),
 ];
 
-/// Checks the contents that reading does not change. Call [`restart_producer`] first.
-pub fn check_stored(broker: SocketAddr) {
-    check_whole(broker, MORE_TOPICS);
+/// Checks the contents that reading does not change, and ignores `more_topics`. Call [`restart_producer`] first.
+pub fn check_stored(broker: SocketAddr, more_topics: &[&str]) {
+    check_whole(broker, &[MORE_TOPICS, more_topics].concat());
     for &(command, expected) in STORED {
         assert_eq!(ask(broker, command), expected, "{command}");
     }
@@ -113,8 +115,9 @@ pub fn check_deliveries(broker: SocketAddr, mqtt: SocketAddr) {
     Client::connect(mqtt, &Hello::persistent("guard")).expect(&["first", "second"]);
 }
 
-fn check_directory(dir: &Path) {
-    let broker = start(dir);
+/// Checks a broker before and after a restart, and returns it.
+pub fn check_directory(dir: &Path, arguments: &[&str], check_stored: fn(SocketAddr)) -> Ottla {
+    let broker = start_with(dir, arguments);
     restart_producer(broker.addresses[0]);
     check_stored(broker.addresses[0]);
     check_login(&broker);
@@ -122,22 +125,28 @@ fn check_directory(dir: &Path) {
     run(&format!("storage check {}", dir.join("ottla-data").display()));
 
     // The first start may have converted files to a newer format.
-    let broker = start(dir);
+    let broker = start_with(dir, arguments);
     check_stored(broker.addresses[0]);
     check_deliveries(broker.addresses[0], super::mqtt::address(&broker));
     check_mirror(dir, broker.addresses[0]);
+    broker
+}
+
+/// Unpacks an archive, and replaces its data directory by the restored backup.
+pub fn restore_backup(archive: &str) -> TempDir {
+    let dir = unpack(archive);
+    let (backup, data) = (dir.path().join("backup"), dir.path().join("ottla-data"));
+    std::fs::remove_dir_all(&data).unwrap();
+    run(&format!("storage restore {} --data {}", backup.display(), data.display()));
+    dir
 }
 
 #[test]
 fn a_data_directory_opens_completely() {
-    check_directory(unpack("445ca8d.tar.gz").path());
+    check_directory(unpack("445ca8d.tar.gz").path(), &[], |broker| check_stored(broker, &[]));
 }
 
 #[test]
 fn a_backup_is_restored_completely() {
-    let dir = unpack("445ca8d.tar.gz");
-    let (backup, data) = (dir.path().join("backup"), dir.path().join("ottla-data"));
-    std::fs::remove_dir_all(&data).unwrap();
-    run(&format!("storage restore {} --data {}", backup.display(), data.display()));
-    check_directory(dir.path());
+    check_directory(restore_backup("445ca8d.tar.gz").path(), &[], |broker| check_stored(broker, &[]));
 }

@@ -5,6 +5,7 @@ mod configuration;
 mod continuous_backup;
 pub(crate) mod data_of_3d8350f;
 pub(crate) mod data_of_445ca8d;
+pub(crate) mod data_of_4f40bbb;
 mod health;
 mod hostile_groups;
 mod hostile_peers;

@@ -3,9 +3,9 @@
 
     make.py COMMIT OTTLA MINIO POSTGRES_BIN
 
-COMMIT is 3d8350f or 445ca8d, OTTLA its binary, and POSTGRES_BIN the directory of initdb. The script also needs curl.
-It starts its own servers on loopback. The archives stand for data that users have, so do not replace them
-with those of a later commit.
+COMMIT is 3d8350f, 445ca8d or 4f40bbb, OTTLA its binary, and POSTGRES_BIN the directory of initdb. The script also needs
+curl and faketime. It starts its own servers on loopback. The archives stand for data that users have, so do not
+replace them with those of a later commit.
 """
 import contextlib
 import gzip
@@ -20,11 +20,13 @@ import sys
 import tarfile
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 COMMIT = sys.argv[1]
 OTTLA, MINIO, POSTGRES_BIN = (Path(word).resolve() for word in sys.argv[2:])
 SINCE_0_3 = COMMIT != "3d8350f"
+SINCE_0_4 = SINCE_0_3 and COMMIT != "445ca8d"
 HOUR = 3_600_000
 CENTURY = 100 * 365 * 24 * HOUR
 FIRST_TIME = 1_700_000_000_000
@@ -38,6 +40,9 @@ SETTINGS = [
 # Kafka's codes for a leader or coordinator that is not ready.
 RETRIABLE = {3, 5, 6, 14, 15, 16, 51}
 GZIP, TRANSACTIONAL = 1, 16
+ACCEPT, RELEASE, REJECT = b"\1", b"\2", b"\3"
+# Each process of Ottla gets these.
+clock_variables: dict[str, str] = {}
 
 
 def run(*words, **options):
@@ -128,7 +133,7 @@ class Broker:
         self.connection = connect(port)
 
     def ask(self, command, lines=""):
-        return run(OTTLA, *command.split(), "-b", f"127.0.0.1:{self.port}", input=lines, text=True, env={})
+        return run(OTTLA, *command.split(), "-b", f"127.0.0.1:{self.port}", input=lines, text=True, env=clock_variables)
 
     def call(self, key, version, body, error_at=-2):
         """Repeats a request until it succeeds, and returns the body of the response."""
@@ -175,7 +180,7 @@ class Broker:
 def serve(flags, variables=None):
     port, settings = free_port(), [f"--set={setting}" for setting in SETTINGS]
     words = [OTTLA, "serve", f"--listen=127.0.0.1:{port}", *settings, *flags]
-    with server(port, *words, env=variables or {}) as process:
+    with server(port, *words, env=clock_variables | (variables or {})) as process:
         broker = Broker(port, process)
         broker.ask("topic list")
         yield broker
@@ -261,6 +266,13 @@ def add_members(broker):
     broker.call(11, 1, string("mixed") + timeouts + string("") + string("consumer") + protocols, error_at=0)
 
 
+def share_partition(broker: Broker, topic: str) -> Callable[..., bytes]:
+    """Returns a function that encodes partition 0 of the topic with its acknowledgements."""
+    metadata = broker.call(3, 13, b"\0" + array(bytes(16) + compact(topic) + b"\0") + bytes(3), error_at=-3)
+    topic_id = metadata.split(compact(topic))[1][:16]
+    return lambda *acknowledgements: array(topic_id + array(bytes(4) + array(*acknowledgements) + b"\0") + b"\0")
+
+
 def add_queues(broker):
     """The topics `dlq.jobs` and `reminders` do not exist, so their records wait in the database."""
     for setting in [
@@ -270,17 +282,11 @@ def add_queues(broker):
     ]:
         broker.ask(f"config set -g workers {setting}")
     broker.produce("jobs", 0, range(6), named("job"))
-    metadata = broker.call(3, 13, b"\0" + array(bytes(16) + compact("jobs") + b"\0") + bytes(3), error_at=-3)
-    topic_id = metadata.split(compact("jobs"))[1][:16]
-
-    def jobs(*acknowledgements):
-        return array(topic_id + array(bytes(4) + array(*acknowledgements) + b"\0") + b"\0")
-
+    jobs = share_partition(broker, "jobs")
     fetch = struct.pack(">5i", 30_000, 1, 1 << 20, 10, 10) + jobs() + array()
     assert b"job 5" in broker.call_as_member(78, "workers", 0, fetch)
-    accept, release, reject = b"\1", b"\2", b"\3"
-    first = struct.pack(">qq", 0, 3) + array(accept, release, accept, reject) + b"\0"
-    broker.call_as_member(79, "workers", 1, jobs(first, struct.pack(">qq", 5, 5) + array(accept) + b"\0"))
+    first = struct.pack(">qq", 0, 3) + array(ACCEPT, RELEASE, ACCEPT, REJECT) + b"\0"
+    broker.call_as_member(79, "workers", 1, jobs(first, struct.pack(">qq", 5, 5) + array(ACCEPT) + b"\0"))
     broker.ask(f"produce later --header deliver-at={FIRST_TIME + CENTURY}", "not due")
     broker.ask(f"produce later --header deliver-at={FIRST_TIME}", "due")
     # The broker moves both kinds of records into its database in the background.
@@ -302,9 +308,41 @@ def use_features_of_0_3(broker):
     add_queues(broker)
 
 
+def add_pages(broker: Broker) -> None:
+    """Releases every second task, until the queue's window has too many runs for its row."""
+    broker.ask("topic create tasks --set retention.ms=-1")
+    back_off = f"share.retry.backoff.ms={HOUR} share.retry.backoff.max.ms={HOUR}"
+    broker.ask(f"config set -g paged share.auto.offset.reset=earliest {back_off}")
+    broker.call_as_member(76, "paged", 0, b"\0" + array(compact("tasks")))
+    tasks = share_partition(broker, "tasks")
+    fetch = struct.pack(">5i", 30_000, 1, 1 << 20, 100, 100) + tasks() + array()
+    for turn, base in enumerate(range(0, 3000, 100)):
+        broker.produce("tasks", 0, range(base, base + 100), lambda _: (FIRST_TIME, None, "task"))
+        assert broker.call_as_member(78, "paged", 2 * turn, fetch).count(b"task") == 100
+        outcomes = struct.pack(">qq", base, base + 99) + array(*[ACCEPT, RELEASE] * 50) + b"\0"
+        broker.call_as_member(79, "paged", 2 * turn + 1, tasks(outcomes))
+
+
+def use_features_of_0_4(broker: Broker) -> None:
+    add_pages(broker)
+    broker.ask("config set -t orders deletion.protection.enable=true")
+    broker.ask("acl add -u bob -t orders --operation read --host 127.0.0.0/8")
+
+
 def backdate_letter(forwards, lanes):
     """A dead letter is due when it is written. This statement lets the tests pass on a machine with an earlier clock."""
-    return f"UPDATE {forwards} SET due = {FIRST_TIME} WHERE lane IN (SELECT number FROM {lanes} WHERE has_dead_letters)"
+    # The pages of queues are in the same table, with their numbers in `due`.
+    letters = f"due > {FIRST_TIME} AND lane IN (SELECT number FROM {lanes} WHERE has_dead_letters)"
+    return f"UPDATE {forwards} SET due = {FIRST_TIME} WHERE {letters}"
+
+
+@contextlib.contextmanager
+def earlier_clock() -> Iterator[None]:
+    """Takes the place of `backdate_letter` since 0.4.0, because only a broker can write the checksums of state.db."""
+    library = run("faketime", "-m", "now", "printenv", "LD_PRELOAD", text=True).strip()
+    clock_variables.update(LD_PRELOAD=library, FAKETIME="-2y", FAKETIME_DONT_FAKE_MONOTONIC="1")
+    yield
+    clock_variables.clear()
 
 
 def finish(broker):
@@ -316,6 +354,8 @@ def finish(broker):
     broker.ask("topic delete-records orders -p 1 --before 5 --yes")
     broker.ask("topic delete deleted --yes")
     broker.ask("config unset -t sarama segment.ms")
+    if SINCE_0_4:
+        use_features_of_0_4(broker)
     broker.transact("open", 18, 30)
     broker.produce("payments", 0, [20], named("plain"))
 
@@ -380,32 +420,86 @@ def flush(broker, data):
     wait_until(lambda: not any(path.stat().st_size > 400_000 for path in data.glob("logs/*/*.log")))
 
 
-def make_directory(folder):
-    port, small = free_port(), "--set=wal.max=16MiB"
-    flags = [f"--data={folder}/ottla-data", small, *mqtt_flags(port), "--set=wal.bypass.bytes=1GiB"]
-    with serve(flags) as broker, serve([f"--data={folder}/source", small]) as source:
+def add_tiered(broker: Broker, data: Path) -> None:
+    """Writes three segments, flushes all topics, and waits until the first two are only in the bucket."""
+    broker.ask("topic create tiered --set retention.ms=-1 --set remote.storage.enable=true --set segment.ms=1")
+    for base in range(0, 30, 10):
+        broker.produce("tiered", 0, range(base, base + 10), named("tiered"))
+    flush(broker, data)
+    (last,) = (path for path in data.glob(f"logs/*/{20:020}.log") if b"tiered" in path.read_bytes())
+    broker.ask("config unset -t tiered segment.ms")
+    broker.ask("config set -t tiered local.retention.bytes=0")
+    wait_until(lambda: list(last.parent.glob("*.log")) == [last])
+
+
+def restart_without_sorting(running: contextlib.ExitStack, flags: list[str]) -> Broker:
+    """The new broker seals its records within a second, and leaves them unsorted as it would under heavy load."""
+    running.close()
+    return running.enter_context(serve(flags, {"OTTLA_TEST_SORTING": "never"}))
+
+
+def make_directory(folder, has_bucket=False):
+    port, small, data = free_port(), "--set=wal.max=16MiB", folder / "ottla-data"
+    flags = [f"--data={data}", small, *mqtt_flags(port), "--set=wal.bypass.bytes=1GiB"]
+    if has_bucket:
+        (folder / "bucket").mkdir()
+        flags += [f"--bucket=file://{folder}/bucket", "--set=log.retention.check.interval.ms=100"]
+    with contextlib.ExitStack() as running:
+        broker = running.enter_context(serve(flags))
+        source = running.enter_context(serve([f"--data={folder}/source", small]))
         create(broker)
         write(broker, 0)
         source.ask("topic create mirrored --set retention.ms=-1")
         source.produce("mirrored", 0, range(10), named("copy"))
         ends = [f"--from=127.0.0.1:{source.port}", f"--to=127.0.0.1:{broker.port}"]
-        run(OTTLA, "mirror", "run", "--until-equal", *ends, env={})
+        run(OTTLA, "mirror", "run", "--until-equal", *ends, env=clock_variables)
         source.produce("mirrored", 0, range(10, 15), named("copy"))
         begin_mqtt(broker, port)
-        write(broker, 1)
-        flush(broker, folder / "ottla-data")
+        if SINCE_0_4:
+            (add_tiered if has_bucket else flush)(broker, data)
+            write(restart_without_sorting(running, flags), 1)
+            wait_until(lambda: any(data.glob("wal/*.directory")))
+            # With a bucket, this start uploads a base with the sealed files.
+            broker = restart_without_sorting(running, flags)
+        else:
+            write(broker, 1)
+            flush(broker, data)
         write(broker, 2)
         finish(broker)
         finish_mqtt(port)
-        if SINCE_0_3:
-            with contextlib.closing(sqlite3.connect(folder / "ottla-data/state.db")) as state, state:
+        if SINCE_0_3 and not SINCE_0_4:
+            with contextlib.closing(sqlite3.connect(data / "state.db")) as state, state:
                 state.execute(backdate_letter("forwards", "lanes"))
-            run(OTTLA, "storage", "backup", "backup", cwd=folder, env={})
-        broker.process.kill()
+            run(OTTLA, "storage", "backup", "backup", cwd=folder, env=clock_variables)
+        # A stop uploads the last changes.
+        if not has_bucket:
+            broker.process.kill()
+    if SINCE_0_4 and not has_bucket:
+        # During a backup, a running broker would seal the last records too.
+        run(OTTLA, "storage", "backup", "backup", cwd=folder, env=clock_variables)
     # The reserve has no content, and a start creates it again.
     for reserve in folder.glob("*/state.db-reserve"):
         reserve.unlink()
-    pack(f"{COMMIT}.tar.gz", folder)
+    pack(f"{COMMIT}-tiered.tar.gz" if has_bucket else f"{COMMIT}.tar.gz", folder)
+
+
+def make_spool(folder: Path) -> None:
+    """One command sends a line, and is killed with two more in its spool. The next one ends without a broker."""
+    with tempfile.TemporaryDirectory() as data, serve([f"--data={data}"]) as broker:
+        broker.ask("topic create logs")
+        words = [str(OTTLA), "produce", "logs", f"--spool={folder}/spool", "-b", f"127.0.0.1:{broker.port}"]
+        with subprocess.Popen(words, stdin=subprocess.PIPE, bufsize=0, env=clock_variables) as command:
+            assert command.stdin
+            command.stdin.write(b"sent\n")
+            progress = struct.pack(">qq", 1, 1)
+            wait_until(lambda: any(it.read_bytes().startswith(progress) for it in folder.rglob("progress")))
+            broker.process.kill()
+            broker.process.wait()
+            command.stdin.write(b"first\nsecond\n")
+            wait_until(lambda: any(b"second" in it.read_bytes() for it in folder.rglob("lines-*")))
+            command.kill()
+        run(*words, "--timeout=1ms", input=b"third\n", env=clock_variables)
+    pack(f"{COMMIT}-spool.tar.gz", folder)
 
 
 def make_cluster(folder, database_port, bucket_port=None):
@@ -445,7 +539,7 @@ def make_cluster(folder, database_port, bucket_port=None):
     else:
         single = folder.with_name("single")
         begin([f"--data={single}", *mqtt_flags(port)])
-        run(OTTLA, "cluster", "import", single, f"--cluster={database}", env={})
+        run(OTTLA, "cluster", "import", single, f"--cluster={database}", env=clock_variables)
     # A broker makes segments of runs after six hours, and merges fresh runs after ten minutes. These two
     # updates save the wait. Only they and `backdate_letter` change what the broker has written.
     sql(f"UPDATE ottla.object SET written_at = written_at - {7 * HOUR}")
@@ -474,9 +568,15 @@ def make_cluster(folder, database_port, bucket_port=None):
 
 
 def main(work):
-    for name in ["directory", "cluster", "without-bucket", "postgres", "minio/ottla"]:
+    for name in ["directory", "tiered", "spool", "cluster", "without-bucket", "postgres", "minio/ottla"]:
         (work / name).mkdir(parents=True)
-    make_directory(work / "directory")
+    if SINCE_0_4:
+        with earlier_clock():
+            make_directory(work / "directory")
+            make_directory(work / "tiered", has_bucket=True)
+            make_spool(work / "spool")
+    else:
+        make_directory(work / "directory")
 
     # Postgres refuses to run as root.
     user = "postgres" if os.geteuid() == 0 else None
