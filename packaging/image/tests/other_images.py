@@ -19,7 +19,7 @@ def logs_in(broker: Container, mechanism: str, user: str, password: str, port: i
     """Whether the user can create a topic. Any failure but a refused login fails the test."""
     login = f"-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism={mechanism} -X sasl.username={user} -X sasl.password={password}"
     output = broker.shell(f"ottla topic create {user} --if-not-exists -b localhost:{port} {login} 2>&1 && echo created || true")
-    assert output.endswith("created\n") or "authentication" in output.lower(), output
+    assert output.endswith("created\n") or "refused the credentials" in output, output
     return output.endswith("created\n")
 
 

@@ -145,14 +145,14 @@ impl Search<'_> {
         let target = shown(&parent.join(FOLDER));
         let owner = format!("{}:{}", geteuid().as_raw(), getegid().as_raw());
         let run = "docker compose run --rm --no-deps --user root --entrypoint '' SERVICE";
-        let create = format!("{run} install -d -m 700 -o {} {target}", owner.replace(':', " -g "));
         let sources =
             Vec::from_iter(dirs.iter().filter(|dir| self.has_kafkas_files(dir)).map(|dir| shown(dir)))
                 .join(" ");
         let reason = if !sources.is_empty() {
             format!(
                 "{sources} has Apache Kafka's files, which Ottla cannot use directly. Nothing was changed. To import them, run:\n    \
-                 {create}\n    {run} ottla storage import {sources} --data {target}\n  To begin without these records, take a new volume"
+                 {run} ottla storage import {sources} --data {target}\n    {run} chown -R {owner} {target}\n  \
+                 SERVICE is the name of this service. To begin without these records, take a new volume"
             )
         } else if let Some(dir) = dirs.iter().find(|dir| self.container.has(dir.join("redpanda/controller")))
         {
