@@ -5,9 +5,11 @@ all its white space, Kafka's exception, and the notes on the standard error that
 """
 from __future__ import annotations
 
+import difflib
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -28,6 +30,7 @@ DIFFERENCES = {
     "--(help|version)$": "ours describe themselves",
     "--validate-regex|--bootstrap-controller|--time (-[4-7]|earliest-|latest-)": "ours refuse this flag or value",
     "--alter --topic compat-a --partitions 3$": "ours accepts the present number of partitions",
+    "iterations=16385|SCRAM.* --delete-config": "ours finds this mistake itself, so it names no exception of the broker",
     "--describe --entity-type groups$": "ours lists only groups that exist",
 }
 MASKS = [
@@ -62,9 +65,8 @@ def calls() -> Iterator[str]:
 
 
 def run_all(address: str, jars: str, is_ours: bool) -> Iterator[tuple[str, Outcome]]:
-    name = "ours" if is_ours else "kafka"
-    command = ottla_command("--listen", address, "--data", name, settings=SETTINGS)
-    with Process(Path(f"{name}.log"), command) as broker, open("errors", "w") as written, open("errors") as errors:
+    command = ottla_command("--listen", address, "--data", "data", settings=SETTINGS)
+    with Process(Path("broker.log"), command) as broker, open("errors", "w") as written, open("errors") as errors:
         broker.wait_for_listener(address)
         java = Java(address, jars, written)
         for call in calls():
@@ -92,6 +94,7 @@ def run_all(address: str, jars: str, is_ours: bool) -> Iterator[tuple[str, Outco
                 yield call, outcome
         java.process.communicate()
         broker.stop_in_order()
+    shutil.rmtree("data")
 
 
 def run_ours(words: list[str], input_file: str) -> Outcome:
@@ -124,7 +127,9 @@ def report(call: str, kafkas: Outcome, ours: Outcome) -> None:
     elif reason := next((why for pattern, why in DIFFERENCES.items() if re.search(pattern, call)), None):
         print(f"SKIP 0 scripts: {call}: {reason}")
     else:
-        print(f"FAIL 0 scripts: {call}\n  Kafka's: {wanted} {kafkas.errors[:200]!r}\n  ours:    {actual} {ours.errors[:200]!r}")
+        print(f"FAIL 0 scripts: {call}")
+        for line in difflib.unified_diff(wanted, actual, "Kafka's", "ours", n=0):
+            print(f"  {line!r}")
 
 
 def main() -> None:

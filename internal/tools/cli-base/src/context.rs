@@ -77,23 +77,26 @@ pub struct Context {
 impl Context {
     /// Reads the profile and the file of properties. In a container, the default is the container's broker.
     pub fn new(options: &Options) -> Result<Self> {
-        let mut context = Self::without_own_broker(options)?;
-        let has_profile = options.profile().is_some() || context.current_profile.is_some();
-        let has_address = context.property(BOOTSTRAP).or(context.property(BROKER_LIST)).is_some();
-        if options.is_one_of_two || has_profile || has_address {
-            return Ok(context);
-        }
-        let given =
-            context.given.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
-        context.own_broker = OwnBroker::find(&Vec::from_iter(given));
-        if let Some(own) = &context.own_broker {
-            context.seeds = vec![own.seed.clone()];
-            context.given.layers.insert(0, own.properties.iter().cloned().collect());
-        }
-        Ok(context)
+        Ok(Self::without_own_broker(options)?.or_own_broker(options))
     }
 
-    /// The same for a command that lends its login to others, and so must not take one from the broker's configuration.
+    /// Selects the container's broker, unless the options name a cluster.
+    pub fn or_own_broker(mut self, options: &Options) -> Self {
+        let has_profile = options.profile().is_some() || self.current_profile.is_some();
+        let has_address = self.property(BOOTSTRAP).or(self.property(BROKER_LIST)).is_some();
+        if options.is_one_of_two || has_profile || has_address {
+            return self;
+        }
+        let given = self.given.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
+        self.own_broker = OwnBroker::find(&Vec::from_iter(given));
+        if let Some(own) = &self.own_broker {
+            self.seeds = vec![own.seed.clone()];
+            self.given.layers.insert(0, own.properties.iter().cloned().collect());
+        }
+        self
+    }
+
+    /// Like [`Context::new`], for a command that lends its login to others, and so must not take one from the broker's configuration.
     pub fn without_own_broker(options: &Options) -> Result<Self> {
         let variable = |name| options.variable(name);
         let bootstrap = |value: Option<String>| Vec::from_iter(value.map(|it| (BOOTSTRAP.to_owned(), it)));

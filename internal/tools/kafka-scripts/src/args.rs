@@ -10,14 +10,15 @@ use crate::error::{Result, usage};
 pub struct Args(Vec<(&'static str, String)>);
 
 impl Args {
-    /// `own` and `shared` list the known flags, separated by blanks. `--name=` needs a value, `--name?` may have one, and a
+    /// `lists` have the known flags, separated by blanks. `--name=` needs a value, `--name?` may have one, and a
     /// name without hyphens is a subcommand.
-    pub fn parse(own: &'static str, shared: &'static str, words: &[String]) -> Result<Self> {
+    pub fn parse(lists: &[&'static str], words: &[String]) -> Result<Self> {
+        let known = Vec::from_iter(lists.iter().flat_map(|it| it.split_whitespace()));
         let mut flags = Vec::new();
         let mut words = words.iter().zip(1..).peekable();
         while let Some((word, position)) = words.next() {
             if !word.starts_with('-') {
-                match own.split_whitespace().find(|it| it == word) {
+                match known.iter().copied().find(|it| it == word) {
                     Some(subcommand) => flags.push((subcommand, String::new())),
                     None if word.trim().is_empty() => {}
                     // The word may be a part of a password.
@@ -29,7 +30,7 @@ impl Args {
             }
             let (given, attached) =
                 word.split_once('=').map_or((&**word, None), |(name, value)| (name, Some(value)));
-            let flag = find(given.trim_start_matches('-'), own, shared)?;
+            let flag = find(given.trim_start_matches('-'), &known)?;
             let name = name_of(flag);
             let value = match (flag.chars().last(), attached) {
                 (Some('=' | '?'), Some(value)) => value,
@@ -116,8 +117,8 @@ fn name_of(flag: &str) -> &str {
     flag.trim_start_matches('-').trim_end_matches(['=', '?'])
 }
 
-fn find(given: &str, own: &'static str, shared: &'static str) -> Result<&'static str> {
-    own.split_whitespace().chain(shared.split_whitespace()).find(|it| name_of(it) == given).ok_or_else(|| {
+fn find(given: &str, known: &[&'static str]) -> Result<&'static str> {
+    known.iter().copied().find(|it| name_of(it) == given).ok_or_else(|| {
         usage(format!(
             "{given} is not a recognized option. --help lists the options that this image supports"
         ))

@@ -40,7 +40,8 @@ pub fn flags(script: &Script, args: &Args) -> Vec<String> {
 }
 
 pub fn context(flags: &[String]) -> Result<Context> {
-    let mut context = Context::new(&ottla_flags(flags)?)?;
+    let options = ottla_flags(flags)?;
+    let mut context = Context::without_own_broker(&options)?;
     set_default(&mut context, TIMEOUT, TIMEOUT_MS);
     // In the broker's container, KAFKA_OPTS names the broker's file also for clients that need no login.
     let uses_sasl =
@@ -51,7 +52,8 @@ pub fn context(flags: &[String]) -> Result<Context> {
     {
         set_default(&mut context, JAAS, &login);
     }
-    Ok(context)
+    // This comes last, so that the broker's own login does not replace the user's.
+    Ok(context.or_own_broker(&options))
 }
 
 /// Sets a client property, unless the user has set it.

@@ -74,7 +74,7 @@ fn run(words: &[String]) -> Result<ExitCode> {
         return help(script).map(|()| ExitCode::SUCCESS);
     }
     let has_ottla_format = ottla_format::is_chosen()?;
-    let args = Args::parse(script.flags, connection::FLAGS, words)?;
+    let args = Args::parse(&[script.flags, connection::FLAGS, ottla_format::TOLERATED_FLAGS], words)?;
     let connection = connection::flags(script, &args);
     connection::replace_zookeeper(&args, &connection)?;
     if let Some(command) = ottla_format::command(script, &args, &connection)? {

@@ -13,6 +13,9 @@ use crate::{
     settings,
 };
 
+/// In 0.4.0, every script accepted these flags, even if they had no effect.
+pub const TOLERATED_FLAGS: &str =
+    "--exclude-internal --from-beginning --property= --reader-property= --formatter-property=";
 const VARIABLE: &str = "OTTLA_KAFKA_SCRIPTS_FORMAT";
 const CREATES_TOPICS: &str = "-Xallow.auto.create.topics=true";
 

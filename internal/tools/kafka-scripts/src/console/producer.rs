@@ -51,7 +51,24 @@ async fn run(args: &Args, context: &mut Context) -> Result {
     );
     set_default(context, "client.id", "console-producer");
     set_default(context, "allow.auto.create.topics", "true");
+    allow_slow_requests(context);
     Ok(produce::run(flags, context).await?)
+}
+
+/// Like Java's producer, raises the default time limit of a record if one attempt may need longer.
+fn allow_slow_requests(context: &mut Context) {
+    let limit_ms = context.timeout().as_millis();
+    let given = ["linger.ms", "request.timeout.ms"]
+        .into_iter()
+        .filter_map(|name| context.property(name)?.parse::<u32>().ok());
+    let attempt_ms: u128 = given.map(u128::from).sum();
+    if attempt_ms > limit_ms / 2 {
+        set_default(
+            context,
+            "delivery.timeout.ms",
+            &(limit_ms + attempt_ms).min(i32::MAX as u128).to_string(),
+        );
+    }
 }
 
 fn separator(format: &mut LineFormat, name: &str, default: &str) -> Result<Separator> {

@@ -131,7 +131,7 @@ async fn wanted(admin: &Admin, id: &str, topics: &[Selection], target: &Target) 
         Target::File(plans) => {
             let plan = plans.get(id).cloned().unwrap_or_default();
             if plan.is_empty() {
-                print_error(&format!("No reset plan for group {id} found"))?;
+                print_error(&format!("No reset plan for group {id} found."))?;
             }
             // This names a topic or a partition that does not exist.
             selected(admin, &selections(&plan)).await?;
