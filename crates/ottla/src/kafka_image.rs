@@ -70,6 +70,7 @@ fn start(entry: Entry<'_>) -> ExitCode {
         return ExitCode::from(EXIT_CODE);
     };
     warn(&findings.warnings);
+    service::ignore_children();
     serve::serve(config, || {
         warn(&ports.open());
         if let Entry::Redpanda(_) = entry {

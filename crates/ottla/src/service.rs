@@ -23,6 +23,12 @@ pub fn ignore_hangup() {
     unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
 }
 
+/// Lets the kernel remove children that have ended. The first process of a container inherits those of scripts and health checks.
+pub fn ignore_children() {
+    // SAFETY: the call installs no handler.
+    unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
+}
+
 /// Starts the task that reloads the certificates at each SIGHUP.
 pub fn reload_at_hangup() -> io::Result<()> {
     let mut hangup = signal(SignalKind::hangup())?;

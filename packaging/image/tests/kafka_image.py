@@ -84,7 +84,7 @@ def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
     equal(init.shell(f"OTTLA_KAFKA_SCRIPTS_FORMAT=ottla {describe} g").split()[:2], ["group", "g"])
     assert "no consumer group other" in init.shell(f"OTTLA_KAFKA_SCRIPTS_FORMAT=ottla {describe} other", code=8)
     equal(init.shell("kafka-topics $B --list --exclude-internal"), "jobs\n")
-    equal(init.shell("kafka-topics $B --delete --topic jobs >&2; kafka-topics $B --list --topic jobs"), "")
+    equal(init.shell("kafka-topics $B --delete --topic jobs >&2; kafka-topics $B --list --topic jobs"), "\n")
     assert "--bootstrap-server" in init.shell("kafka-topics --list --zookeeper localhost:2181", code=1)
 
 
@@ -93,6 +93,12 @@ def test_no_variables(host: Host) -> None:
     round_trip("localhost:9092", "localhost:9092")
     broker.shell("test -f /var/lib/kafka/data/state.db; echo a | kafka-console-producer --topic new")
     equal(broker.shell("kafka-console-consumer --topic other --timeout-ms 100"), "")
+
+
+def test_health_checks_leave_no_zombies(host: Host) -> None:
+    broker = start(Container(host, "ottla-kafka"))
+    orphan = broker.shell("sleep 0.2 & echo $!").strip()
+    broker.shell(f"while test -e /proc/{orphan}; do sleep 0.1; done")
 
 
 def test_variables_override_the_mounted_file_and_declare_topics(host: Host) -> None:
