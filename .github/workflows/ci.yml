@@ -20,13 +20,13 @@ jobs:
   checks:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    # The checks install Debian's packages as root, and the old clients need Python 3.11 or earlier. The tests of storage and of the
-    # images create mounts and network devices in their own namespaces, which Docker forbids by default.
+    # The checks install Debian's packages as root, and the old clients need Python 3.11 or earlier. The tests of the images start a
+    # Docker engine of their own. It needs privileges, control groups, and a /tmp that is not on an overlay file system.
     container:
       image: rust:1.95-bookworm
       options: >-
         --init --shm-size 4g --ulimit nofile=65536 --sysctl net.ipv6.conf.lo.disable_ipv6=0
-        --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt apparmor=unconfined --security-opt seccomp=unconfined
+        --privileged --cgroupns host --volume /tmp
     env:
       DEBIAN_FRONTEND: noninteractive
       LANG: C.UTF-8

@@ -2,6 +2,7 @@
 
 They follow these commits: testcontainers-java deb78e1e6, -go 5dec9ddf8, -node 457707f3 and -python c958e40c. Each module
 starts a shell that waits for a script, learns the published port, copies the script in, and waits for the broker.
+They are the quick cover for every change. compat/testcontainers runs the libraries themselves.
 """
 
 from engine import Container, Host, round_trip, run

@@ -1,0 +1,14 @@
+"""Starts the image with Testcontainers for Python. `run` starts this file."""
+
+import subprocess
+
+from testcontainers.community.kafka import KafkaContainer
+
+
+def check(name: str, container: KafkaContainer) -> None:
+    with container:
+        subprocess.check_call(["round-trip", f"Python, {name}", container.get_bootstrap_server()])
+
+
+check("ZooKeeper", KafkaContainer("localhost/ottla-kafka"))
+check("KRaft", KafkaContainer("localhost/ottla-kafka:8.0.0").with_kraft())
