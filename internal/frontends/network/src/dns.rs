@@ -131,5 +131,11 @@ pub(crate) mod tests {
         assert!((0..whole.len()).all(|length| name(&whole[..length]).is_none()));
         assert_eq!(name(&answer(&query, &[("q", "two words")])), None);
         assert_eq!(read_name(&[1, b'a', 0xc0, 0], 0), None);
+        for (at, byte) in (0..whole.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            let mut changed = whole.clone();
+            changed[at] = byte;
+            let found = name(&changed).unwrap_or_default();
+            assert!(found.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it)), "{found:?}");
+        }
     }
 }
