@@ -16,7 +16,8 @@ import java.util.List;
 public class Brokers {
     static final DockerImageName IMAGE = DockerImageName.parse("localhost/ottla-kafka:8.0.0");
     static final DockerImageName APACHE = IMAGE.asCompatibleSubstituteFor("apache/kafka");
-    static final DockerImageName CONFLUENT = IMAGE.asCompatibleSubstituteFor("confluentinc/cp-kafka");
+    static final DockerImageName CONFLUENT =
+            IMAGE.asCompatibleSubstituteFor("confluentinc/cp-kafka");
     static final String SASL = "SASL_PLAINTEXT";
     static final String SCRAM = "SCRAM-SHA-256";
     static boolean hasFailed;
@@ -27,7 +28,11 @@ public class Brokers {
         check("deprecated class, ZooKeeper", deprecated());
         check("deprecated class, KRaft", deprecated().withKraft());
         check("KafkaContainer, PLAIN", withPlain(new KafkaContainer(APACHE)), SASL, "PLAIN");
-        check("ConfluentKafkaContainer, PLAIN", withPlain(new ConfluentKafkaContainer(CONFLUENT)), SASL, "PLAIN");
+        check(
+                "ConfluentKafkaContainer, PLAIN",
+                withPlain(new ConfluentKafkaContainer(CONFLUENT)),
+                SASL,
+                "PLAIN");
         check("deprecated class, PLAIN", withPlain(deprecated()), SASL, "PLAIN");
         check("ConfluentKafkaContainer, --add-scram", new WithScram(), SASL, SCRAM);
         System.exit(hasFailed ? 1 : 0);
@@ -38,16 +43,20 @@ public class Brokers {
     }
 
     static void requireSasl(GenericContainer<?> broker, String mechanism) {
-        broker.addEnv("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "CONTROLLER:PLAINTEXT,BROKER:" + SASL + ",PLAINTEXT:" + SASL);
+        broker.addEnv(
+                "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP",
+                "CONTROLLER:PLAINTEXT,BROKER:" + SASL + ",PLAINTEXT:" + SASL);
         broker.addEnv("KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL", mechanism);
         broker.addEnv("KAFKA_LISTENER_NAME_PLAINTEXT_SASL_ENABLED_MECHANISMS", mechanism);
     }
 
     static GenericContainer<?> withPlain(GenericContainer<?> broker) {
         requireSasl(broker, "PLAIN");
-        String users = """
+        String users =
+                """
                 org.apache.kafka.common.security.plain.PlainLoginModule required \
-                username="admin" password="other" user_admin="other" user_app="secret";""";
+                username="admin" password="other" user_admin="other" user_app="secret";\
+                """;
         broker.addEnv("KAFKA_LISTENER_NAME_BROKER_SASL_ENABLED_MECHANISMS", "PLAIN");
         broker.addEnv("KAFKA_LISTENER_NAME_BROKER_PLAIN_SASL_JAAS_CONFIG", users);
         broker.addEnv("KAFKA_LISTENER_NAME_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG", users);
@@ -59,7 +68,8 @@ public class Brokers {
         WithScram() {
             super(CONFLUENT);
             requireSasl(this, SCRAM);
-            String jaas = """
+            String jaas =
+                    """
                     KafkaServer {
                       org.apache.kafka.common.security.scram.ScramLoginModule required
                         username="app" password="secret";
@@ -72,7 +82,8 @@ public class Brokers {
 
         @Override
         protected void containerIsStarting(InspectContainerResponse container) {
-            String script = """
+            String script =
+                    """
                     echo kafka-storage format -c /etc/kafka/kafka.properties -t $CLUSTER_ID \
                       --ignore-formatted --add-scram 'SCRAM-SHA-256=[name=app,password=secret]' \
                       >> /etc/confluent/docker/configure

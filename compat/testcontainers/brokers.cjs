@@ -2,6 +2,7 @@
 const { execFileSync } = require("node:child_process");
 const { readFileSync } = require("node:fs");
 const { KafkaContainer } = require("@testcontainers/kafka");
+const { Wait } = require("testcontainers");
 
 const TAGS = { KRaft: "8.0.0", ZooKeeper: "7.9.0" };
 const SECURE = {
@@ -12,6 +13,8 @@ const SECURE = {
 };
 
 async function check(name, container, port, ...login) {
+  // Without a strategy, version 12.2.0 does not wait for the broker of any image.
+  container.withWaitStrategy(Wait.forListeningPorts());
   let log = "";
   container.withLogConsumer((stream) => stream.on("data", (line) => (log += line)));
   try {
