@@ -54,7 +54,7 @@ COPY --from=kafka-root /image/ /
 COPY --from=binary --chmod=755 /dist/ottla /usr/bin/ottla
 COPY --from=binary /dist/third-party-notices /usr/share/doc/ottla/
 COPY LICENSE /usr/share/doc/ottla/
-ENV PATH=/usr/bin:/bin:/opt/kafka/bin KAFKA_HOME=/opt/kafka OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin:/opt/kafka/bin KAFKA_HOME=/opt/kafka OTTLA_IMAGE=inside-ottla-kafka CLUSTER_ID=5L6g3nShT-eMCtK--X86sw
 USER 1000:1000
 EXPOSE 9092
 VOLUME ["/var/lib/kafka/data"]

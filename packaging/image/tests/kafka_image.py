@@ -1,6 +1,6 @@
 """The image `ottla-kafka`, as compose files for `apache/kafka` use it."""
 
-from engine import Container, Host, equal, round_trip
+from engine import Container, Host, equal, round_trip, run
 
 # The settings of Apache Kafka's example for a single node.
 SINGLE_NODE = {
@@ -99,6 +99,31 @@ def test_health_checks_leave_no_zombies(host: Host) -> None:
     broker = start(Container(host, "ottla-kafka"))
     orphan = broker.shell("sleep 0.2 & echo $!").strip()
     broker.shell(f"while test -e /proc/{orphan}; do sleep 0.1; done")
+
+
+def test_a_script_as_the_first_process(host: Host) -> None:
+    volume = host.directory({"list-topics": '#!/bin/sh\nexec kafka-topics --list "$@"'})
+    (volume / "list-topics").chmod(0o755)
+    init = Container(host, "ottla-kafka", name="init", command=["list-topics", "--unknown"], volumes={"/usr/local/bin": volume})
+    assert "not a recognized option" in init.refusal(code=1)
+    init.command = ["list-topics"]
+    init.start()
+    init.shell("until pidof ottla; do sleep 0.1; done")
+    run("docker", "kill", "--signal=INT", init.name)
+    equal(init.wait_for_exit(), 143)
+
+
+def test_the_console_consumer_outlasts_an_outage(host: Host) -> None:
+    broker = start(Container(host, "ottla-kafka", SINGLE_NODE))
+    broker.shell("echo before | kafka-console-producer --topic t")
+    flags = "--bootstrap-server broker:19092 --topic t --from-beginning --consumer-property default.api.timeout.ms=5000"
+    consumer = Container(host, "ottla-kafka", name="app", command=["kafka-console-consumer", *flags.split()])
+    consumer.start()
+    consumer.wait_for_log("before")
+    broker.stop()
+    consumer.wait_for_log("Still trying")
+    start(broker).shell("echo resumed | kafka-console-producer --topic t")
+    consumer.wait_for_log("resumed")
 
 
 def test_variables_override_the_mounted_file_and_declare_topics(host: Host) -> None:

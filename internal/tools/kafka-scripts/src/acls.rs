@@ -44,6 +44,9 @@ struct Resource<'a> {
 
 async fn run(args: &Args, context: &Context) -> Result {
     let action = args.one_of("list add remove")?;
+    if !args.has("producer") {
+        args.refuse_with("consumer", "cluster transactional-id")?;
+    }
     let resources = resources(args)?;
     if action == "list" {
         args.refuse_with("list", "producer consumer allow-principal allow-host deny-principal deny-host")?;

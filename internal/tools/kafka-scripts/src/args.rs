@@ -90,6 +90,14 @@ impl Args {
         first.map(|name| self.refuse_with(name, names).map(|()| name)).transpose()
     }
 
+    /// Fails if the call has one of these flags twice. Choosing one of the values could change the wrong thing.
+    pub fn refuse_repeated(&self, names: &str) -> Result {
+        match names.split(' ').find(|name| self.values(name).len() > 1) {
+            Some(name) => Err(usage(format!("Option \"[{name}]\" can be given only once"))),
+            None => Ok(()),
+        }
+    }
+
     /// Fails if the call has this flag and one of the others.
     pub fn refuse_with(&self, name: &str, others: &str) -> Result {
         match others.split(' ').find(|other| *other != name && self.has(name) && self.has(other)) {

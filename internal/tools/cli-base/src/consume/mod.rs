@@ -51,6 +51,9 @@ pub struct Flags {
     /// The topics to read
     #[arg(value_name = "TOPIC", required_unless_present = "include")]
     topics: Vec<String>,
+    /// Whether the command waits for a broker that has gone, even if it has a timeout.
+    #[arg(skip)]
+    pub outlasts_outages: bool,
     /// Read the topics whose whole name matches
     #[arg(long, value_name = "REGEX", conflicts_with = "topics")]
     include: Option<String>,
@@ -302,7 +305,8 @@ async fn wait(
         return Ok(Some(event));
     }
     let check = source.cluster_check();
-    let mut outage = pin!(outage(&check, flags.until.is_some() || context.has_own_timeout()));
+    let gives_up = flags.until.is_some() || (context.has_own_timeout() && !flags.outlasts_outages);
+    let mut outage = pin!(outage(&check, gives_up));
     loop {
         let is_overdue = since.elapsed() > context.timeout();
         // Joining takes seconds, but a member may also never get a partition.

@@ -76,6 +76,7 @@ pub fn of_flags(args: &Args) -> Result<Vec<Entity<'_>>> {
         entities.push(Entity { kind: Kind::of_type(text)?, name: names.next().unwrap_or(Name::Any) });
     }
     for kind in Kind::ALL {
+        args.refuse_repeated(kind.word())?;
         entities.extend(args.value(kind.word()).map(|name| Entity { kind, name: Name::Given(name) }));
     }
     let defaults = Kind::ALL.into_iter().filter(|it| args.has(&format!("{}-defaults", it.word())));

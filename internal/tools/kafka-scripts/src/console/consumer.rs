@@ -13,7 +13,7 @@ use ottla_cli_base::{
 use super::line_format::LineFormat;
 use crate::{
     args::{Args, ottla_flags, parsed},
-    connection::set_default,
+    connection::{TIMEOUT, TIMEOUT_MS, set_default},
     error::{Exception, Result, usage},
     script::Script,
 };
@@ -27,6 +27,9 @@ pub const SCRIPT: Script = Script {
     error_prefix: None,
     run: |args, context| Box::pin(run(args, context)),
 };
+
+/// `--timeout-ms` also limits the wait for a broker, but joining a group needs some seconds.
+const TIMEOUT_MS_MIN: u64 = 10_000;
 
 async fn run(args: &Args, context: &mut Context) -> Result {
     let count_max = limit(args, "max-messages")?;
@@ -44,7 +47,12 @@ async fn run(args: &Args, context: &mut Context) -> Result {
     words.extend(source(args, context)?);
     let mut flags: consume::Flags = ottla_flags(&words)?;
     flags.format = Some(template(&mut format, args)?);
+    flags.outlasts_outages = true;
     format.warn_of_unused();
+    if let Some(idle_ms) = idle_ms.filter(|_| context.property(TIMEOUT) == Some(TIMEOUT_MS)) {
+        context
+            .set_properties([(TIMEOUT.into(), idle_ms.clamp(TIMEOUT_MS_MIN, i32::MAX as u64).to_string())]);
+    }
     context.set_properties(args.value("isolation-level").map(|it| ("isolation.level".into(), it.into())));
     set_default(context, "client.id", "console-consumer");
     set_default(context, "allow.auto.create.topics", "true");

@@ -33,6 +33,12 @@ async fn run(args: &Args, context: &mut Context) -> Result {
     let action = args.one_of("list describe delete reset-offsets delete-offsets")?;
     if !matches!(action, "list" | "describe") {
         args.one_of("group all-groups")?;
+        // These look like filters, but limit no change.
+        args.refuse_with(action, "state type offsets members")?;
+    }
+    args.refuse_repeated("to-offset to-datetime by-duration shift-by from-file")?;
+    if action == "delete-offsets" {
+        args.refuse_repeated("group")?;
     }
     args.refuse_with("delete", "topic")?;
     // Kafka's script would ignore the flag, and delete.

@@ -36,6 +36,7 @@ async fn run(args: &Args, context: &Context) -> Result {
     let action = args.one_of("list describe create alter delete")?;
     if !matches!(action, "list" | "describe") {
         args.required("topic")?;
+        args.refuse_repeated("topic partitions replication-factor replica-assignment")?;
     }
     if action == "alter" && !args.has("config delete-config") {
         args.required("partitions")?;
@@ -43,7 +44,7 @@ async fn run(args: &Args, context: &Context) -> Result {
     // A flag that seems to limit a deletion must not be ignored.
     args.refuse_with(
         "delete",
-        "partitions config delete-config topic-id topics-with-overrides if-not-exists",
+        "partitions replication-factor config delete-config topic-id topics-with-overrides if-not-exists",
     )?;
     args.refuse_with("delete", describe::PARTITION_FILTERS)?;
     args.refuse_with("alter", "replication-factor topic-id")?;
