@@ -20,8 +20,10 @@ configs:
     content: |
       # The console at http://localhost:9080 is as open as the broker.
       "http.security" = "none"
-      # Other services use http://ottla:9080/metrics, and the schema registry at http://ottla:9080/registry.
-      "http.hosts" = ["ottla"]
+      # Other services use http://ottla:9080/metrics, and the schema registry at http://ottla:8081.
+      "metrics.security" = "none"
+      "registry.security" = "none"
+      "registry.listen" = ":8081"
 
       [topics.orders]
       partitions = 6

@@ -117,7 +117,8 @@ def test_our_compose_file_serves_metrics_and_schemas(host: Host) -> None:
     compose.up()
     app = neighbour(host, compose.network)
     check_http(app, "ottla:9080/metrics", 200, "ottla_")
-    check_http(app, "ottla:9080/registry/subjects/orders-value/versions", 200, body=SCHEMA)
+    check_http(app, "ottla:8081/subjects/orders-value/versions", 200, body=SCHEMA)
+    check_http(app, "ottla:9080/api/v1/topics", 421)
 
 
 def stand_ins() -> str:
