@@ -9,6 +9,7 @@ use ottla_engine::{
     settings::{BROKER, Source},
 };
 use ottla_kafka::SaslMechanism;
+use ottla_lean::SortedSet;
 use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
 
 use crate::{
@@ -56,6 +57,11 @@ pub fn print(server: &Description, broker: &Broker) {
             (true, true) => " with TLS and passwords",
         };
         say!("  mqtt         {}{way}", it.address);
+    }
+    let users =
+        SortedSet::from_iter(config.configured_users.iter().map(|it| it.name.escape_debug().to_string()));
+    if !users.is_empty() {
+        say!("  users        {} (from JAAS or variables)", Vec::from_iter(users).join(", "));
     }
     if let Some(console) = &http.description {
         say!("  console      {console}");

@@ -61,17 +61,18 @@ def test_users_of_jaas_and_of_the_entry_script(host: Host) -> None:
     script = """kafka-storage format -t id -c /etc/kafka/kafka.properties --add-scram='SCRAM-SHA-256=[name=cy,password=c]'
         kafka-configs.sh --zookeeper zk:2181 --alter --add-config 'SCRAM-SHA-256=[password=d]' --entity-type users --entity-name di
         exec start-kafka.sh"""
-    files = {"/jaas": f'KafkaServer {{ {PLAIN} user_ann="a"; }};'}
+    files = {"/jaas": f'KafkaServer {{ {PLAIN} user_ann="a" user_di="unused"; }};'}
     broker = start(Container(host, "ottla-kafka", env, command=["sh", "-ec", script], files=files))
     assert logs_in(broker, "PLAIN", "ann", "a") and logs_in(broker, "PLAIN", "bob", "b", 9093)
     assert not logs_in(broker, "PLAIN", "bob", "b") and not logs_in(broker, "SCRAM-SHA-256", "ann", "a")
     assert logs_in(broker, "SCRAM-SHA-256", "cy", "c") and logs_in(broker, "SCRAM-SHA-256", "di", "d")
+    assert not logs_in(broker, "PLAIN", "di", "unused") and '"di" keeps its stored password' in broker.log()
     broker.shell("ottla user remove cy --yes -X sasl.mechanism=PLAIN -X sasl.username=ann -X sasl.password=a")
     broker.stop()
     assert not logs_in(start(broker), "SCRAM-SHA-256", "cy", "c") and logs_in(broker, "SCRAM-SHA-256", "di", "d")
 
 
-def test_the_printed_commands_import_kafkas_files(host: Host) -> None:
+def test_the_printed_command_imports_kafkas_files(host: Host) -> None:
     source = start(Container(host, "ottla-kafka", user="root", volumes={"/export": (export := host.directory())}))
     source.shell("""ottla topic create old; echo tea | ottla produce old; ottla storage backup /tmp/copy --data /var/lib/kafka/data
         for it in a b; do ottla storage export /export/$it/data --data /tmp/copy; done; chown -R 1001:0 /export; chmod -R a+rX /export""")
@@ -79,10 +80,11 @@ def test_the_printed_commands_import_kafkas_files(host: Host) -> None:
       bitnami: {{image: localhost/ottla-kafka, volumes: ["{export}/a:/bitnami/kafka"]}}
       apache: {{image: localhost/ottla-kafka, volumes: ["{export}/b/data:/var/lib/kafka/data"]}}""")
     for service in "bitnami", "apache":
-        commands = [line for line in project.run("run", "--rm", service, code=2).splitlines() if "docker compose run" in line]
-        equal(len(commands), 2)
-        for command in commands:
-            project.run(*shlex.split(command.replace("SERVICE", service))[2:])
+        project.run("up", "--detach", service)
+        refused = project[service]
+        equal(refused.wait_for_exit(), 2)
+        (command,) = (line for line in refused.log().splitlines() if "--volumes-from" in line)
+        run(*shlex.split(command.replace("CONTAINER", refused.name)))
         project.up(service)
         project[service].wait_for_log("Kafka Server started")
         equal(project[service].shell("ottla consume old --until end"), "tea\n")
@@ -92,6 +94,13 @@ def test_a_volume_of_another_user_names_the_cure(host: Host) -> None:
     volumes = {"/bitnami/kafka": host.directory(owner=1001)}
     assert 'give the service `user: "1001"`' in Container(host, "ottla-kafka", BITNAMI, volumes=volumes).refusal()
     start(Container(host, "ottla-kafka", BITNAMI, volumes=volumes, user="1001")).shell("test -f /bitnami/kafka/ottla/state.db")
+
+
+def test_a_closed_folder_in_the_volume_is_reported(host: Host) -> None:
+    volume = host.directory({"data/meta.properties": ""}, owner=1001)
+    volume.chmod(0o777)
+    (volume / "data").chmod(0o700)
+    assert "cannot open /bitnami/kafka/data" in Container(host, "ottla-kafka", BITNAMI, volumes={"/bitnami/kafka": volume}).refusal()
 
 
 def test_any_user_with_a_read_only_root(host: Host) -> None:
@@ -104,7 +113,8 @@ def test_any_user_with_a_read_only_root(host: Host) -> None:
 def test_strimzis_command(host: Host) -> None:
     script = """./bin/kafka-storage.sh format --standalone -t $(bin/kafka-storage.sh random-uuid) -c config/server.properties
         exec bin/kafka-server-start.sh config/server.properties --override advertised.listeners=PLAINTEXT://localhost:29092"""
-    start(Container(host, "ottla-kafka", command=["sh", "-ec", script], ports={29092: 9092}))
+    leftover = {"KAFKA_LISTENERS": "PLAINTEXT://:1234"}
+    start(Container(host, "ottla-kafka", leftover, command=["sh", "-ec", script], ports={29092: 9092}))
     round_trip("localhost:29092", "localhost:29092")
 
 

@@ -28,6 +28,15 @@ struct Credentials {
 impl ConfiguredUsers {
     /// If a listener has a name twice, the first password counts.
     pub(crate) fn new(users: &[ConfiguredUser], broker: &Broker) -> Self {
+        for ConfiguredUser { name, password, listener, .. } in users {
+            if is_stored(broker, name) && !broker.security().password_credential(name).has_password(password)
+            {
+                // No condition: this is normal after a change of the password.
+                tracing::warn!(
+                    "{name:?} keeps its stored password, which differs from the one for the listener {listener}; `ottla user add` changes it"
+                );
+            }
+        }
         let entries = users.iter().rev().map(|user| {
             let credential = |mechanism| {
                 // Anybody can request a salt. That of an unknown name does not reveal that the user exists.
@@ -54,6 +63,10 @@ impl ConfiguredUsers {
     fn find(&self, listener: &str, user: &str) -> Option<&Credentials> {
         self.0.get(&(listener.to_lowercase(), user.into()))
     }
+}
+
+pub(crate) fn is_stored(broker: &Broker, user: &str) -> bool {
+    Mechanism::ALL.into_iter().any(|mechanism| broker.security().has_password(user, mechanism))
 }
 
 impl fmt::Debug for ConfiguredUser {

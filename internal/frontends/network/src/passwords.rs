@@ -31,7 +31,7 @@ use tokio::{
 
 use crate::{
     causes::FAILED_LOGINS,
-    configured_users::{ConfiguredUser, ConfiguredUsers},
+    configured_users::{ConfiguredUser, ConfiguredUsers, is_stored},
     probation::site,
 };
 
@@ -133,25 +133,24 @@ impl Attempt<'_> {
         self.matches(user, password, self.passwords.broker.security().password_credential(user)).await
     }
 
-    /// Like [`check`](Self::check), but the password that is configured for this Kafka listener counts too.
+    /// Like [`check`](Self::check), but the users that are configured for this Kafka listener count too.
     #[boxed]
     pub async fn check_at(&self, listener: &str, user: &str, password: &[u8]) -> bool {
-        let Passwords { broker, configured, .. } = self.passwords;
-        let Some(credential) = configured.get().and_then(|users| users.plain(listener, user)) else {
-            return self.check(user, password).await;
-        };
-        let is_stored = Mechanism::ALL.into_iter().any(|it| broker.security().has_password(user, it));
-        self.matches(user, password, credential).await || (is_stored && self.check(user, password).await)
+        match self.configured_for(user).and_then(|users| users.plain(listener, user)) {
+            Some(credential) => self.matches(user, password, credential).await,
+            None => self.check(user, password).await,
+        }
     }
 
-    /// A user's credential for SCRAM at a Kafka listener. A stored one replaces the configured one.
+    /// A user's credential for SCRAM at a Kafka listener.
     pub fn scram_credential(&self, listener: &str, user: &str, mechanism: Mechanism) -> Credential {
-        let security = self.passwords.broker.security();
-        let configured =
-            self.passwords.configured.get().and_then(|users| users.scram(listener, user, mechanism));
-        configured
-            .filter(|_| !security.has_password(user, mechanism))
-            .unwrap_or_else(|| security.credential(user, mechanism))
+        let configured = self.configured_for(user).and_then(|users| users.scram(listener, user, mechanism));
+        configured.unwrap_or_else(|| self.passwords.broker.security().credential(user, mechanism))
+    }
+
+    /// A stored user replaces a configured one, so that nobody has two passwords.
+    fn configured_for(&self, user: &str) -> Option<&ConfiguredUsers> {
+        self.passwords.configured.get().filter(|_| !is_stored(&self.passwords.broker, user))
     }
 
     /// Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.

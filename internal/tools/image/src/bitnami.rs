@@ -35,8 +35,8 @@ pub fn is_own_variable(name: &str) -> bool {
         "ENABLE_KRAFT",
         "MOUNTED_CONF_DIR",
         "CERTIFICATE_PASSWORD",
-        "CLIENT_USERS",
-        "CLIENT_PASSWORDS",
+        "CLIENT_USER",
+        "CLIENT_PASSWORD",
         "CLIENT_LISTENER",
         "CLIENT_SASL_MECHANISM",
         "BROKER_USER",
@@ -160,9 +160,10 @@ pub fn complete(container: &Container, settings: &mut Settings, findings: &mut F
         if let Some(value) = container.variable(&format!("KAFKA_TLS_{}_CLIENT_AUTH", listener.to_uppercase()))
         {
             settings.set_default(&format!("listener.name.{listener}.ssl.client.auth"), value);
+        } else if let Some(value) = secret(container, "KAFKA_TLS_CLIENT_AUTH", findings) {
+            settings.set_default("ssl.client.auth", value);
         } else if !protocol.sasl {
-            let value = secret(container, "KAFKA_TLS_CLIENT_AUTH", findings);
-            settings.set_default("ssl.client.auth", value.as_deref().unwrap_or("required"));
+            settings.set_default("ssl.client.auth", "required");
         }
     }
 }
@@ -227,9 +228,10 @@ fn client_logins(
     has_other_users: bool,
     findings: &mut Findings,
 ) -> Vec<(String, String)> {
-    let mut either = |old, new| secret(container, old, findings).or_else(|| secret(container, new, findings));
-    let names = either("KAFKA_BROKER_USER", "KAFKA_CLIENT_USERS");
-    let passwords = either("KAFKA_BROKER_PASSWORD", "KAFKA_CLIENT_PASSWORDS");
+    let mut first_of =
+        |names: [&str; 3]| names.into_iter().find_map(|name| secret(container, name, findings));
+    let names = first_of(["KAFKA_BROKER_USER", "KAFKA_CLIENT_USERS", "KAFKA_CLIENT_USER"]);
+    let passwords = first_of(["KAFKA_BROKER_PASSWORD", "KAFKA_CLIENT_PASSWORDS", "KAFKA_CLIENT_PASSWORD"]);
     if passwords.is_none() {
         if has_other_users {
             return Vec::new();

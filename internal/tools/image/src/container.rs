@@ -8,7 +8,7 @@ use std::{
 
 use ottla_lean::SortedMap;
 use ottla_text::{Fallback, decode};
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, StatVfsMountFlags, access, statvfs};
 
 /// The maximum size of a file with settings or users.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -89,9 +89,17 @@ impl Container {
 
     /// Whether this user can write into a directory, or can create it.
     pub(crate) fn can_write(&self, dir: impl AsRef<Path>) -> bool {
+        access(self.nearest_existing(dir.as_ref()), Access::WRITE_OK | Access::EXEC_OK).is_ok()
+    }
+
+    /// Whether no user can.
+    pub(crate) fn is_read_only(&self, dir: &Path) -> bool {
+        statvfs(self.nearest_existing(dir)).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY))
+    }
+
+    fn nearest_existing(&self, dir: &Path) -> PathBuf {
         let dir = self.locate(dir);
-        let existing = dir.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
-        access(existing, Access::WRITE_OK | Access::EXEC_OK).is_ok()
+        dir.ancestors().find(|it| it.exists()).unwrap_or(Path::new(".")).into()
     }
 
     /// Whether anything is mounted at exactly this path.

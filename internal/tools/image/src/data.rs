@@ -32,6 +32,8 @@ const OTHER_VOLUMES: [&str; 8] = [
     "/var/lib/kafka",
 ];
 const FOLDER: &str = "ottla";
+/// Each of Kafka's log directories has this file.
+const META: &str = "meta.properties";
 
 pub struct Data {
     pub dir: PathBuf,
@@ -136,24 +138,24 @@ impl Search<'_> {
     }
 
     fn has_kafkas_files(&self, dir: &Path) -> bool {
-        self.container.has(dir.join("meta.properties"))
+        self.container.has(dir.join(META))
     }
 
     /// An empty broker beside another broker's records would look like a loss of data. Returns whether there are any.
     fn refuse_foreign_files(&mut self, dirs: Vec<PathBuf>, parent: &Path) -> bool {
-        let shown = |dir: &Path| quoted(&dir.to_string_lossy()).to_string();
-        let target = shown(&parent.join(FOLDER));
-        let owner = format!("{}:{}", geteuid().as_raw(), getegid().as_raw());
-        let run = "docker compose run --rm --no-deps --user root --entrypoint '' SERVICE";
+        for dir in dirs.iter().filter(|dir| !dir.ends_with("lost+found") && *dir != parent) {
+            if self.container.locate(dir.join(META)).try_exists().is_err() {
+                self.findings.refuse_if_strict(format!(
+                    "the broker's user cannot open {}, which may have Kafka's records: run `chmod a+rx` on it",
+                    dir.display()
+                ));
+            }
+        }
         let sources =
-            Vec::from_iter(dirs.iter().filter(|dir| self.has_kafkas_files(dir)).map(|dir| shown(dir)))
+            Vec::from_iter(dirs.iter().filter(|dir| self.has_kafkas_files(dir)).map(|dir| word(dir)))
                 .join(" ");
         let reason = if !sources.is_empty() {
-            format!(
-                "{sources} has Apache Kafka's files, which Ottla cannot use directly. Nothing was changed. To import them, run:\n    \
-                 {run} ottla storage import {sources} --data {target}\n    {run} chown -R {owner} {target}\n  \
-                 SERVICE is the name of this service. To begin without these records, take a new volume"
-            )
+            import_advice(&sources, &parent.join(FOLDER))
         } else if let Some(dir) = dirs.iter().find(|dir| self.container.has(dir.join("redpanda/controller")))
         {
             format!(
@@ -175,9 +177,17 @@ impl Search<'_> {
             self.findings.warn(format!("the broker uses {shown}, but {other} has Ottla's data too. To use that, set OTTLA_SET_DATA={other}"));
         }
         if let Some(volume) = self.mounted_volume().filter(|_| self.container.volume_of(dir).is_none()) {
+            let target = Path::new(volume).join(FOLDER);
+            let advice = match self.container.can_write(&target) {
+                true => format!(
+                    "To move it, stop the clients, and run `ottla storage backup {0} --data {1}` in the container. Then set OTTLA_SET_DATA={0}",
+                    word(&target),
+                    word(dir)
+                ),
+                false => format!("You cannot move it yet, because {}", self.cannot_write(&target)),
+            };
             self.findings.warn(format!(
-                "the data is in {shown}, not in the volume at {volume}, and is lost when the container is removed. \
-                 docs/migrate/images.md says how to move it"
+                "the data is in {shown}, not in the volume at {volume}, and is lost when the container is removed. {advice}"
             ));
         }
     }
@@ -185,7 +195,10 @@ impl Search<'_> {
     fn cannot_write(&self, dir: &Path) -> String {
         let user = geteuid().as_raw();
         let existing = dir.ancestors().find_map(|dir| self.container.locate(dir).metadata().ok());
-        let cure = match existing.map(|it| it.uid()).filter(|owner| *owner != user) {
+        let cure = match existing
+            .map(|it| it.uid())
+            .filter(|owner| *owner != user && !self.container.is_read_only(dir))
+        {
             Some(owner) => format!(
                 "run `chown -R {user}` on the mounted directory, or give the service `user: \"{owner}\"`"
             ),
@@ -193,4 +206,26 @@ impl Search<'_> {
         };
         format!("user {user} cannot write there: {cure}")
     }
+}
+
+/// The data gets its name last, so that no broker starts from a failed import. `--volumes-from` also finds an anonymous volume.
+fn import_advice(sources: &str, target: &Path) -> String {
+    let unfinished = word(&target.with_extension("new"));
+    let script = format!(
+        "ottla storage import {sources} --data {unfinished} && chown -R {}:{} {unfinished} && mv -T {unfinished} {}",
+        geteuid().as_raw(),
+        getegid().as_raw(),
+        word(target)
+    );
+    format!(
+        "{sources} has Apache Kafka's files, which Ottla cannot use directly. Nothing was changed. To import them, run:\n    \
+         docker run --pull never --rm --user root --volumes-from CONTAINER localhost/ottla-kafka sh -c {}\n  \
+         CONTAINER is this container's name in `docker ps -a`. To begin without these records, mount a new volume",
+        quoted(&script)
+    )
+}
+
+/// A path as a word for the shell.
+fn word(path: &Path) -> String {
+    quoted(&path.to_string_lossy())
 }

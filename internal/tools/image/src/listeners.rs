@@ -2,22 +2,34 @@
 
 use crate::{
     bitnami,
-    settings::{Origin, Settings},
+    settings::{Endpoint, Origin, Settings},
 };
 
 const ADVERTISED: &str = "advertised.listeners";
+const PROTOCOLS: &str = "listener.security.protocol.map";
+/// The listener for the setting `port`.
+const OLD_PORT: &str = "KAFKA_PORT";
 
 pub fn complete(settings: &mut Settings) {
     if settings.get("listeners").is_none() {
         derive_listeners(settings);
     }
     if let (None, Some(host)) = (settings.get(ADVERTISED), settings.get("advertised.host.name")) {
-        let port = settings.get("advertised.port").or(old_port(settings)).unwrap_or("9092");
+        let usual = Endpoint { name: "PLAINTEXT", port: "9092" };
+        let all = [usual].into_iter().chain(settings.endpoints("listeners").filter(|it| it.name == OLD_PORT));
+        let addresses = all
+            .map(|it| format!("{}://{host}:{}", it.name, settings.get("advertised.port").unwrap_or(it.port)));
         settings.set(
             ADVERTISED,
-            format!("PLAINTEXT://{host}:{port}"),
+            Vec::from_iter(addresses).join(","),
             settings.origin("advertised.host.name"),
         );
+    }
+    // The second is a default of `confluent-local`.
+    for name in [OLD_PORT, "PLAINTEXT_HOST"] {
+        if settings.endpoints("listeners").any(|it| it.name == name) {
+            settings.set_default(PROTOCOLS, format!("{name}:PLAINTEXT"));
+        }
     }
     // Kafka's own files and several images have this default.
     let has_controller = |name| settings.endpoints(name).any(|it| it.name == "CONTROLLER");
@@ -37,7 +49,7 @@ fn derive_listeners(settings: &mut Settings) {
     let advertised = Vec::from_iter(settings.endpoints(ADVERTISED));
     let listeners = match advertised[..] {
         // Release 0.4.0 ignored `port`, so its clients use 9092.
-        [] if let Some(port) = old_port(settings) => format!("PLAINTEXT://:{port},PLAINTEXT://:9092"),
+        [] if let Some(port) = old_port(settings) => format!("PLAINTEXT://:9092,{OLD_PORT}://:{port}"),
         [] => return,
         // Kafka itself, and so Bitnami, keep the usual port. The advertised one is then a port of the host.
         [only]
@@ -53,8 +65,11 @@ fn derive_listeners(settings: &mut Settings) {
     settings.set("listeners", listeners, origin);
 }
 
-/// The setting `port`, if it counts. Files share the variable `KAFKA_PORT` with their applications.
-fn old_port(settings: &Settings) -> Option<&str> {
-    let has_own_listeners = !matches!(settings.origin("listeners"), Origin::Default);
-    settings.get("port").filter(|port| !has_own_listeners && port.parse::<u16>().is_ok_and(|it| it != 0))
+/// The setting `port`, if it needs a listener of its own.
+fn old_port(settings: &Settings) -> Option<u16> {
+    settings
+        .get("port")?
+        .parse()
+        .ok()
+        .filter(|port| ![0, 9092].contains(port) && settings.get(PROTOCOLS).is_none())
 }

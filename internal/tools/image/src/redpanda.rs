@@ -184,6 +184,7 @@ impl Properties {
                 self.settings.set(setting, value, origin);
             }
             "data_directory" => self.settings.set("log.dirs", format!("{value}/ottla"), origin),
+            "enable_idempotence" | "enable_transactions" if !is_off => {}
             "enable_sasl" => self.has_sasl = !is_off,
             "kafka_enable_authorization" if is_off => {
                 self.settings.set("allow.everyone.if.no.acl.found", "true", origin)

@@ -1,6 +1,14 @@
 //! Refuses the protections that Ottla cannot give, and decides what a missing authorizer means.
 
-use crate::{container::Container, findings::Findings, settings::Settings, stored::Stored, users};
+use ottla_server::config::ConfiguredUser;
+
+use crate::{
+    container::Container,
+    findings::Findings,
+    settings::{Settings, given},
+    stored::Stored,
+    users,
+};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
@@ -48,24 +56,28 @@ pub fn check_plugins(settings: &mut Settings, findings: &mut Findings) -> bool {
 pub fn allow_without_authorizer(
     container: &Container,
     settings: &mut Settings,
-    has_users: bool,
+    users: &[ConfiguredUser],
     stored: Option<&Stored>,
     findings: &mut Findings,
 ) -> bool {
-    let is_given = |name: &str| {
-        let variable = format!("OTTLA_SET_{}", name.to_uppercase().replace('.', "_"));
-        settings.get(name).is_some() || container.variable(&variable).is_some()
-    };
-    if !authenticates(settings) || is_given(AUTHORIZER) || is_given(ALLOW_EVERYONE) {
+    if !authenticates(settings)
+        || has_authorizer(container, settings)
+        || given(container, settings, ALLOW_EVERYONE).is_some()
+    {
         return false;
     }
-    let has_own_admin =
-        users::has_admin_password(container, settings) || (is_given("super.users") && !has_users);
+    // With release 0.4.0, configured users could not log in. Any other super user could, and may manage ACLs.
+    let is_configured =
+        |principal: &str| users.iter().any(|user| principal.strip_prefix("User:") == Some(&user.name));
+    let super_users = given(container, settings, "super.users").unwrap_or_default();
+    let has_own_admin = users::has_admin_password(container, settings)
+        || super_users.split(';').map(str::trim).any(|it| !it.is_empty() && !is_configured(it));
     let follows_kafka =
         stored.is_some_and(|it| it.follows_kafka() || (!has_own_admin && !it.may_have_rules()));
     if follows_kafka {
         settings.set_default(ALLOW_EVERYONE, "true");
         findings.be_strict();
+        findings.warn(format!("there is no {AUTHORIZER}, so every client may use whatever has no ACL"));
     } else {
         findings.warn(format!(
             "there is no {AUTHORIZER}, but the broker checks ACLs, because it has a super user or earlier data. \
@@ -73,6 +85,10 @@ pub fn allow_without_authorizer(
         ));
     }
     follows_kafka
+}
+
+pub fn has_authorizer(container: &Container, settings: &Settings) -> bool {
+    given(container, settings, AUTHORIZER).is_some()
 }
 
 fn authenticates(settings: &Settings) -> bool {

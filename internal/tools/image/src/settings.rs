@@ -5,6 +5,8 @@ use std::fmt;
 use ottla_lean::SortedMap;
 use ottla_server::config::Protocol;
 
+use crate::container::Container;
+
 #[derive(Clone, Default)]
 pub struct Settings(SortedMap<String, Given>);
 
@@ -85,6 +87,11 @@ impl Settings {
     pub fn of_listener(&self, listener: &str, name: &str) -> Option<&str> {
         self.get(&format!("listener.name.{listener}.{name}")).or(self.get(name))
     }
+}
+
+/// The value that the broker will use. Ottla's own variables override all other sources.
+pub fn given<'a>(container: &'a Container, settings: &'a Settings, name: &str) -> Option<&'a str> {
+    container.variable(&format!("OTTLA_SET_{}", name.to_uppercase().replace('.', "_"))).or(settings.get(name))
 }
 
 impl fmt::Display for Origin {

@@ -32,8 +32,12 @@ pub fn read(container: &Container, entry: Entry<'_>, findings: &mut Findings) ->
     match entry {
         Entry::Launch => reader.read_container(),
         Entry::ServerStart(arguments) => {
-            // Scripts rely on an earlier step of their image to write the variables into the file.
-            reader.read_container();
+            // Other images write the variables into the file in an earlier step. Strimzi's, whose commands have relative
+            // paths, ignores them.
+            if bitnami::is_expected(container) || arguments.first().is_some_and(|path| path.starts_with('/'))
+            {
+                reader.read_container();
+            }
             reader.read_arguments(arguments);
         }
         Entry::Redpanda(flags) => return redpanda::read(container, flags, findings),
@@ -50,6 +54,12 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn read_container(&mut self) {
         let container = self.container;
+        if server_file::may_be_left_over(container) {
+            self.findings.warn(format!(
+                "the broker reads {}. If Ottla 0.4.0 has generated that file, delete it",
+                server_file::USUAL_PATH
+            ));
+        }
         for path in FILES.into_iter().chain([bitnami::OWN_FILE]).filter(|path| container.has(path)) {
             self.read_file(path);
         }

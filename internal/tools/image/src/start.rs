@@ -11,7 +11,7 @@ use crate::{
     listeners, nodes,
     ports::HealthPorts,
     redpanda, scram, security, server_file,
-    settings::Settings,
+    settings::{Settings, given},
     sources::{self, Entry},
     stored::Stored,
     users,
@@ -47,23 +47,18 @@ pub fn prepare(container: &Container, entry: Entry<'_>, findings: &mut Findings)
 
     let has_password_plugin = security::check_plugins(&mut settings, findings);
     let mut users = users::take(container, entry, &mut settings, findings);
-    let follows_kafka = security::allow_without_authorizer(
-        container,
-        &mut settings,
-        !users.is_empty(),
-        stored.as_ref(),
-        findings,
-    );
+    let follows_kafka =
+        security::allow_without_authorizer(container, &mut settings, &users, stored.as_ref(), findings);
     if has_password_plugin {
         users.clear();
     }
 
     let config = server_file::load(container, &settings, &container.locate(&data.dir), findings);
     let mut config = findings.conclude().then_some(config)??;
-    if let Some(stored) = stored.filter(|_| follows_kafka) {
-        findings.require(
-            stored.follow_kafka().map_err(|error| format!("cannot write to {}: {error}", data.dir.display())),
-        )?;
+    if let Some(stored) = stored.filter(|_| follows_kafka || security::has_authorizer(container, &settings)) {
+        let noted = stored.set_follows_kafka(follows_kafka);
+        findings
+            .require(noted.map_err(|error| format!("cannot write to {}: {error}", data.dir.display())))?;
     }
     write_file(container, server_file::path(container), &settings, findings);
     if is_bitnami {
@@ -110,15 +105,14 @@ pub fn add_scram_users(
         return Ok(());
     }
     stored
-        .add_users(users)
+        .add_users(users, !users::has_admin_password(container, &settings))
         .map_err(|error| format!("cannot store the users in {}: {error}", data.dir.display()))
 }
 
 /// `None` if the data is in a cluster, or will come from a bucket.
 fn stored(container: &Container, settings: &Settings, data: &Data) -> Option<Stored> {
-    let is_in_cluster =
-        container.variable("OTTLA_SET_CLUSTER_DATABASE").or(settings.get("cluster.database")).is_some();
-    let restore = container.variable("OTTLA_SET_BUCKET_RESTORE").or(settings.get("bucket.restore"));
+    let is_in_cluster = given(container, settings, "cluster.database").is_some();
+    let restore = given(container, settings, "bucket.restore");
     let restores = data.is_new && restore.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     (!is_in_cluster && !restores).then(|| Stored { dir: container.locate(&data.dir), is_new: data.is_new })
 }

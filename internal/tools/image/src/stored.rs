@@ -29,13 +29,14 @@ impl Stored {
         self.dir.join(ALLOW_EVERYONE_FILE).exists()
     }
 
-    pub fn follow_kafka(&self) -> io::Result<()> {
-        if !self.follows_kafka() {
-            self.create_dir()?;
-            File::create(self.dir.join(ALLOW_EVERYONE_FILE))?;
-            File::open(&self.dir)?.sync_all()?;
+    pub fn set_follows_kafka(&self, follows_kafka: bool) -> io::Result<()> {
+        let path = self.dir.join(ALLOW_EVERYONE_FILE);
+        match (self.follows_kafka(), follows_kafka) {
+            (false, true) => self.create_dir().and_then(|()| fs::write(path, ""))?,
+            (true, false) => fs::remove_file(path)?,
+            _ => return Ok(()),
         }
-        Ok(())
+        File::open(&self.dir)?.sync_all()
     }
 
     /// Whether a broker has required authentication for this data.
@@ -52,9 +53,11 @@ impl Stored {
         !self.is_new && (self.is_secured() || has_rules().unwrap_or(true))
     }
 
-    pub fn add_users(&self, users: Vec<UserRow>) -> Result<(), Box<dyn Error>> {
+    /// `follows_kafka` counts only if these are the first users.
+    pub fn add_users(&self, users: Vec<UserRow>, follows_kafka: bool) -> Result<(), Box<dyn Error>> {
         if !self.may_have_rules() {
-            self.follow_kafka()?;
+            self.create_dir()?;
+            self.set_follows_kafka(follows_kafka)?;
             // Without a mark, the data would look like secured data of an older version.
             write_access(&RealDisk::new(false), &self.dir, &AccessMark::Open, IfMarked::Keep)?;
         }

@@ -7,7 +7,12 @@ use ottla_server::config::ConfiguredUser;
 use ottla_text::jaas::{self, LoginModule, Section};
 
 use crate::{
-    bitnami, container::Container, findings::Findings, redpanda, settings::Settings, sources::Entry,
+    bitnami,
+    container::Container,
+    findings::Findings,
+    redpanda,
+    settings::{Settings, given},
+    sources::Entry,
 };
 
 const JAAS: &str = "sasl.jaas.config";
@@ -45,8 +50,7 @@ pub fn take(
 }
 
 pub fn has_admin_password(container: &Container, settings: &Settings) -> bool {
-    let variables = ["OTTLA_ADMIN_PASSWORD", "OTTLA_SET_ADMIN_PASSWORD"];
-    settings.get(ADMIN_PASSWORD).is_some() || variables.iter().any(|name| container.variable(name).is_some())
+    given(container, settings, ADMIN_PASSWORD).or(container.variable("OTTLA_ADMIN_PASSWORD")).is_some()
 }
 
 fn offers_plain(settings: &Settings, listener: &str) -> bool {

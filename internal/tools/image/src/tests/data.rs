@@ -35,6 +35,7 @@ fn a_setting_that_misses_the_volume_is_reported() {
     let started = Setup::new(&["KAFKA_LOG_DIRS=/tmp/logs,/tmp/more"]).mount("/var/lib/kafka/data").launch();
     assert_eq!(started.data, "/tmp/logs");
     assert!(started.warnings.contains("not in the volume at /var/lib/kafka/data"));
+    assert!(started.warnings.contains("ottla storage backup /var/lib/kafka/data/ottla --data /tmp/logs"));
 }
 
 #[test]
@@ -45,7 +46,9 @@ fn kafkas_files_stop_the_start_until_they_are_imported() {
         ("/var/lib/kafka/data", "/var/lib/kafka/data"),
     ] {
         let setup = Setup::new(&[]).mount(volume).file(&format!("{dir}/meta.properties"), "");
-        setup.refuses(Entry::Launch, &[&format!("ottla storage import {dir} --data {volume}/ottla\n")]);
+        setup.refuses(Entry::Launch, &[&format!("ottla storage import {dir} --data {volume}/ottla.new &&")]);
+        let setup = setup.file(&format!("{volume}/ottla.new/state.db"), "");
+        setup.refuses(Entry::Launch, &["To import them"]);
         assert_eq!(
             setup.file(&format!("{volume}/ottla/state.db"), "").launch().data,
             format!("{volume}/ottla")

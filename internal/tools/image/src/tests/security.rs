@@ -66,6 +66,7 @@ fn without_an_authorizer_everyone_is_allowed_at_each_start() {
     assert_eq!(setup.launch().get(EVERYONE), Some("true"));
     let setup = setup.with(&["KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.auth.SimpleAclAuthorizer"]);
     assert_eq!(setup.launch().get(EVERYONE), None);
+    assert_eq!(setup.with(&["KAFKA_AUTHORIZER_CLASS_NAME="]).launch().get(EVERYONE), None);
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn an_upgrade_opens_no_broker_that_checked_permissions() {
         with_jaas("user_ann=a").file("/var/lib/kafka/data/state.db", "unreadable"),
         with_jaas("user_ann=a").with(&["OTTLA_ADMIN_PASSWORD=secret"]),
         with_jaas("user_ann=a").with(&["OTTLA_SET_BUCKET_URL=file:///copy", "OTTLA_SET_BUCKET_RESTORE=true"]),
-        with_jaas("").with(&["KAFKA_SUPER_USERS=User:ANONYMOUS"]),
+        with_jaas("user_ann=a").with(&["KAFKA_SUPER_USERS=User:ann;User:ANONYMOUS"]),
     ] {
         let started = setup.launch();
         assert_eq!(started.get(EVERYONE), None);
@@ -94,6 +95,8 @@ fn bitnamis_well_known_user_exists_only_without_others() {
     let started = sasl().launch();
     assert_eq!(started.users(), ["client user:bitnami", "internal user:bitnami"]);
     assert!(started.warnings.contains("well-known password"));
+    let singular = sasl().with(&["KAFKA_CLIENT_USER=ann", "KAFKA_CLIENT_PASSWORD=a"]);
+    assert_eq!(singular.launch().users(), ["client ann:a", "internal ann:a"]);
     assert_eq!(sasl().with(&["OTTLA_ADMIN_PASSWORD=secret"]).launch().users(), [""; 0]);
 
     let setup = sasl().with(&[
@@ -158,16 +161,14 @@ fn credentials_have_the_forms_of_kafkas_scripts() {
 }
 
 #[test]
-fn formatted_users_need_no_authorizer_either() {
-    let setup =
-        Setup::new(&["KAFKA_LISTENERS=SASL_PLAINTEXT://:9092", "KAFKA_SUPER_USERS=User:ann"]).mount("/kafka");
-    add_scram_users(
-        &setup.container(),
-        Entry::Launch,
-        &arguments("SCRAM-SHA-256=[name=ann,password=a]"),
-        None,
-    )
-    .unwrap();
-    assert!(setup.container().has("/kafka/ottla/state.db"));
-    assert_eq!(setup.launch().get(EVERYONE), Some("true"));
+fn formatted_users_need_no_authorizer_unless_there_is_an_admin() {
+    for (variable, expected) in
+        [("KAFKA_SUPER_USERS=User:ann", Some("true")), ("OTTLA_ADMIN_PASSWORD=secret", None)]
+    {
+        let setup = Setup::new(&["KAFKA_LISTENERS=SASL_PLAINTEXT://:9092", variable]).mount("/kafka");
+        let credentials = arguments("SCRAM-SHA-256=[name=ann,password=a]");
+        add_scram_users(&setup.container(), Entry::Launch, &credentials, None).unwrap();
+        assert!(setup.container().has("/kafka/ottla/state.db"));
+        assert_eq!(setup.launch().get(EVERYONE), expected);
+    }
 }

@@ -75,8 +75,8 @@ fn wurstmeisters_commands_and_ports_give_the_address() {
         "KAFKA_PORT=9094",
     ]);
     let started = setup.launch();
-    assert_eq!(started.get("advertised.listeners"), Some("PLAINTEXT://kafka:9094"));
-    assert_eq!(started.get("listeners"), Some("PLAINTEXT://:9094,PLAINTEXT://:9092"));
+    assert_eq!(started.get("advertised.listeners"), Some("PLAINTEXT://kafka:9092,KAFKA_PORT://kafka:9094"));
+    assert_eq!(started.get("listeners"), Some("PLAINTEXT://:9092,KAFKA_PORT://:9094"));
     setup.with(&["HOSTNAME_COMMAND=false"]).refuses(Entry::Launch, &["HOSTNAME_COMMAND failed"]);
 }
 
@@ -146,4 +146,17 @@ fn all_refused_settings_are_reported_at_once_by_their_variables() {
     let setup = setup.with(&["KAFKA_ADVERTISED_LISTENERS=UNMAPPED://a:9092"]);
     setup.refuses(Entry::Launch, &Vec::from_iter(names.iter().map(String::as_str)));
     assert!(!setup.container().has(USUAL_PATH));
+}
+
+#[test]
+fn confluent_locals_listener_needs_no_protocol() {
+    let started = Setup::new(&["KAFKA_LISTENERS=PLAINTEXT_HOST://:9092"]).launch();
+    assert_eq!(started.get("listener.security.protocol.map"), Some("PLAINTEXT_HOST:PLAINTEXT"));
+}
+
+#[test]
+fn an_unmarked_file_in_a_volume_is_reported() {
+    let started = Setup::new(&[]).mount("/opt/kafka/config").file(USUAL_PATH, "num.partitions=2").launch();
+    assert_eq!(started.get("num.partitions"), Some("2"));
+    assert!(started.warnings.contains("If Ottla 0.4.0 has generated"));
 }
