@@ -7,7 +7,10 @@ use std::{
     path::PathBuf,
 };
 
-use ottla_engine::settings::{BROKER, BrokerSettings, Setting, SettingError, nearest};
+use ottla_engine::settings::{
+    BROKER, BrokerSettings, Setting, SettingError, nearest,
+    variables::{ADMIN_PASSWORD, PREFIX},
+};
 use ottla_lean::LeanSort;
 
 use super::{
@@ -16,7 +19,6 @@ use super::{
     mqtt::{self, DeclaredRoute},
     references::Reference,
     topics::DeclaredTopic,
-    variables::{ADMIN_PASSWORD, PREFIX},
 };
 
 /// The names in the file that are not broker settings.

@@ -23,7 +23,6 @@ mod show;
 pub(crate) mod temporary;
 mod topics;
 mod values;
-mod variables;
 mod warnings;
 
 use std::{

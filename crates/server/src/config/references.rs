@@ -5,9 +5,9 @@
 
 use std::fmt;
 
-use ottla_engine::settings::{BROKER, Setting};
+use ottla_engine::settings::{BROKER, Setting, variables};
 
-use super::{Config, ConfigError, Place, listeners::of_listener, variables};
+use super::{Config, ConfigError, Place, listeners::of_listener};
 
 /// The most references that messages name.
 pub const REFERENCES_MAX: usize = 20;

@@ -14,6 +14,7 @@
 //! | `group.rs`, `queues.rs`, `start_rule.rs`, `isolation.rs`, `client_metrics.rs` | the settings of groups, and of client metrics |
 //! | `change.rs`, `describe.rs` | apply a client's changes, and describe each value with its source |
 //! | `agreed.rs`, `remembered.rs` | the settings that a cluster's brokers share, and those that a restart keeps |
+//! | `variables.rs` | the names of the variables that hold settings |
 //! | `page.rs` | generates the manual's page |
 //!
 //! Invariants: each stored value has the type and range of its row in the table. Resolving settings never
@@ -43,6 +44,7 @@ mod tiering;
 mod topic;
 mod validation;
 mod value;
+pub mod variables;
 mod zone_networks;
 
 pub use agreed::{Configurations, configurations, unknown_configuration};

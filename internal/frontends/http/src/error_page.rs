@@ -5,6 +5,7 @@ use hyper::{
     header::{CONTENT_SECURITY_POLICY, HeaderValue},
     http::request::Parts,
 };
+use ottla_engine::settings::variables;
 
 use crate::{
     guard::{Refusal, header, host_name, names_browser},
@@ -83,7 +84,7 @@ fn needs_tls(setting: &str) -> Reply {
 }
 
 fn ways_to_set(setting: &str, value: &str) -> String {
-    let variable = format!("OTTLA_SET_{}", setting.to_uppercase().replace('.', "_"));
+    let variable = variables::name_for(setting);
     // People paste these lines into a shell, and a link can choose the value.
     let is_plain =
         !value.is_empty() && value.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ottla_engine::settings::variables;
 use ottla_lean::SortedMap;
 use ottla_server::config::Protocol;
 
@@ -91,7 +92,7 @@ impl Settings {
 
 /// The value that the broker will use. Ottla's own variables override all other sources.
 pub fn given<'a>(container: &'a Container, settings: &'a Settings, name: &str) -> Option<&'a str> {
-    container.variable(&format!("OTTLA_SET_{}", name.to_uppercase().replace('.', "_"))).or(settings.get(name))
+    container.variable(&variables::name_for(name)).or(settings.get(name))
 }
 
 impl fmt::Display for Origin {

@@ -2,7 +2,7 @@
 //!
 //! As in Kafka, they are not stored: a changed or removed password counts from the next start.
 
-use ottla_engine::{ADMIN_PASSWORD, rules::check_password};
+use ottla_engine::{ADMIN_PASSWORD, rules::check_password, settings::variables};
 use ottla_server::config::ConfiguredUser;
 use ottla_text::jaas::{self, LoginModule, Section};
 
@@ -50,7 +50,7 @@ pub fn take(
 }
 
 pub fn has_admin_password(container: &Container, settings: &Settings) -> bool {
-    given(container, settings, ADMIN_PASSWORD).or(container.variable("OTTLA_ADMIN_PASSWORD")).is_some()
+    given(container, settings, ADMIN_PASSWORD).or(container.variable(variables::ADMIN_PASSWORD)).is_some()
 }
 
 fn offers_plain(settings: &Settings, listener: &str) -> bool {
