@@ -1,13 +1,15 @@
 //! The configuration of the container images. They set `OTTLA_IMAGE`; without it, nothing here has an effect.
 //!
 //! The defaults of an image are a layer below the file. As variables they would override the file, and replace a
-//! protected listener with an open one. The entry script in `packaging/image` handles Kafka's other variables.
+//! protected listener with an open one. The crate `ottla-image` handles Kafka's other variables.
 
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
+
+use ottla_engine::settings::generated_file;
 
 use super::{ConfigError, DeclaredTopic, Host, Place, Placed, layer::Layer, topics};
 
@@ -57,8 +59,7 @@ impl Image {
     /// The configuration file that applies without `--config`, if it exists.
     pub(super) fn file(&self, machine: &impl Host) -> Option<PathBuf> {
         let paths: &[&str] = match self.replaces_kafka {
-            // The start writes the first if it cannot write the second.
-            true => &["/dev/shm/ottla/server.properties", "/opt/kafka/config/server.properties"],
+            true => &[generated_file::FALLBACK_PATH, generated_file::USUAL_PATH],
             false => &["/etc/ottla/ottla.toml"],
         };
         let is_missing =

@@ -14,7 +14,7 @@
 //! | `group.rs`, `queues.rs`, `start_rule.rs`, `isolation.rs`, `client_metrics.rs` | the settings of groups, and of client metrics |
 //! | `change.rs`, `describe.rs` | apply a client's changes, and describe each value with its source |
 //! | `agreed.rs`, `remembered.rs` | the settings that a cluster's brokers share, and those that a restart keeps |
-//! | `variables.rs` | the names of the variables that hold settings |
+//! | `variables.rs`, `generated_file.rs` | the names of the variables, and of the image's file, that hold settings |
 //! | `page.rs` | generates the manual's page |
 //!
 //! Invariants: each stored value has the type and range of its row in the table. Resolving settings never
@@ -29,6 +29,7 @@ mod cluster;
 mod describe;
 mod disk_threads;
 mod error;
+pub mod generated_file;
 mod group;
 mod http;
 mod isolation;

@@ -8,20 +8,19 @@ use std::{
     path::Path,
 };
 
+use ottla_engine::settings::generated_file::FALLBACK_PATH;
+pub use ottla_engine::settings::generated_file::USUAL_PATH;
 use ottla_server::config::{self, Config, ConfigError, Flags, Host, HostPort, Machine, MemoryLimit, Place};
 
 use crate::{container::Container, findings::Findings, settings::Settings};
 
-pub const USUAL_PATH: &str = "/opt/kafka/config/server.properties";
-/// Every user can write here, also with a read-only root.
-const OTHER_PATH: &str = "/dev/shm/ottla/server.properties";
 const HEADER: &str = "# Ottla writes this file at each start, from the sources that its comments name.\n";
 const FOOTER: &str = "# The generated part ends here.\n";
 /// Each refused setting costs one more check of all the others.
 const REFUSALS_MAX: usize = 100;
 
 pub fn path(container: &Container) -> &'static str {
-    if may_replace(container, USUAL_PATH) { USUAL_PATH } else { OTHER_PATH }
+    if may_replace(container, USUAL_PATH) { USUAL_PATH } else { FALLBACK_PATH }
 }
 
 /// Whether a file can be replaced, and has nothing that the user wrote.
