@@ -7,7 +7,7 @@
 //! - `args` has the flags. `serve`, `temporary`, `init`, `storage`, `bucket`, `repair`, `cluster`, `user`, `gateway` and `health` are
 //!   commands.
 //! - `service` handles signals and systemd. `log` and `output` write the log, and `start_output` the lines of a start.
-//! - In the images, `own_broker` leads commands to the container's broker, and `container` explains unwritable directories.
+//! - In the images, `own_broker` leads commands to the container's broker, and `container` checks the temporary directory.
 //!   `kafka_image` starts the broker of `ottla-kafka`.
 //! - `glibc` and `program_pages` keep the process small.
 

@@ -13,7 +13,7 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::{container, glibc, log, output::STDERR, program_pages, service, start_output};
+use crate::{glibc, log, output::STDERR, program_pages, service, start_output};
 
 /// Runs the broker until it gets SIGTERM or SIGINT, or until storage fails.
 pub fn serve(config: Config, when_ready: impl FnOnce()) -> ExitCode {
@@ -31,7 +31,7 @@ pub fn serve(config: Config, when_ready: impl FnOnce()) -> ExitCode {
                 .iter()
                 .filter(|it| !message.contains(it.as_str()))
                 .for_each(|it| STDERR.say(&format!("  {it}")));
-            if let Some(advice) = volume.as_deref().and_then(container::data_advice) {
+            if let Some(advice) = volume.as_deref().and_then(ottla_image::data_advice) {
                 STDERR.say(&format!("  {advice}"));
             }
             ExitCode::from(service::exit_code(&error, is_in_cluster))

@@ -8,7 +8,8 @@ use std::{
 
 use ottla_lean::SortedMap;
 use ottla_text::{Fallback, decode};
-use rustix::fs::{Access, StatVfsMountFlags, access, statvfs};
+
+use crate::write_access;
 
 /// The maximum size of a file with settings or users.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -87,19 +88,8 @@ impl Container {
         Ok(self.read(path)?.trim_end_matches(['\r', '\n']).into())
     }
 
-    /// Whether this user can write into a directory, or can create it.
     pub(crate) fn can_write(&self, dir: impl AsRef<Path>) -> bool {
-        access(self.nearest_existing(dir.as_ref()), Access::WRITE_OK | Access::EXEC_OK).is_ok()
-    }
-
-    /// Whether no user can.
-    pub(crate) fn is_read_only(&self, dir: &Path) -> bool {
-        statvfs(self.nearest_existing(dir)).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY))
-    }
-
-    fn nearest_existing(&self, dir: &Path) -> PathBuf {
-        let dir = self.locate(dir);
-        dir.ancestors().find(|it| it.exists()).unwrap_or(Path::new(".")).into()
+        write_access::can_write(&self.locate(dir))
     }
 
     /// Whether anything is mounted at exactly this path.

@@ -4,15 +4,13 @@
 
 use std::{
     fs,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use ottla_engine::shell::quoted;
 use ottla_storage_local::STATE_FILE;
-use rustix::process::{getegid, geteuid};
 
-use crate::{container::Container, findings::Findings, settings::Settings};
+use crate::{container::Container, findings::Findings, settings::Settings, write_access};
 
 /// The image's own volume.
 const DEFAULT: &str = "/var/lib/kafka/data";
@@ -193,18 +191,7 @@ impl Search<'_> {
     }
 
     fn cannot_write(&self, dir: &Path) -> String {
-        let user = geteuid().as_raw();
-        let existing = dir.ancestors().find_map(|dir| self.container.locate(dir).metadata().ok());
-        let cure = match existing
-            .map(|it| it.uid())
-            .filter(|owner| *owner != user && !self.container.is_read_only(dir))
-        {
-            Some(owner) => format!(
-                "run `chown -R {user}` on the mounted directory, or give the service `user: \"{owner}\"`"
-            ),
-            None => "mount a writable volume there".into(),
-        };
-        format!("user {user} cannot write there: {cure}")
+        write_access::cause_and_cure(&self.container.locate(dir))
     }
 }
 
@@ -212,9 +199,8 @@ impl Search<'_> {
 fn import_advice(sources: &str, target: &Path) -> String {
     let unfinished = word(&target.with_extension("new"));
     let script = format!(
-        "ottla storage import {sources} --data {unfinished} && chown -R {}:{} {unfinished} && mv -T {unfinished} {}",
-        geteuid().as_raw(),
-        getegid().as_raw(),
+        "ottla storage import {sources} --data {unfinished} && chown -R {} {unfinished} && mv -T {unfinished} {}",
+        write_access::user_and_group(),
         word(target)
     );
     format!(

@@ -6,6 +6,7 @@
 //! - `listeners`, `nodes`, `data`, `users` and `security` each decide one matter, for all images.
 //! - `server_file` checks and writes the result, and `ports` opens the ports that only health checks use.
 //! - `scram` and `stored` add users to the data before the first start.
+//! - `write_access` explains unwritable directories, also for the image `ottla`.
 //!
 //! Invariant: a refused start changes no file.
 
@@ -27,12 +28,14 @@ mod stored;
 #[cfg(test)]
 mod tests;
 mod users;
+mod write_access;
 
 pub use container::Container;
 pub use findings::Findings;
 pub use ports::HealthPorts;
 pub use sources::Entry;
 pub use start::{Start, add_scram_users, prepare};
+pub use write_access::data_advice;
 
 /// The parsers that open no file.
 #[doc(hidden)]
