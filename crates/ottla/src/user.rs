@@ -15,10 +15,8 @@ use ottla_cli::{
 use ottla_engine::{SECURITY_TEXT_MAX, USERS_MAX, rules::Mechanism, user_row};
 use ottla_lean::SortedMap;
 use ottla_server::credentials;
-use ottla_storage::{
-    AccessMark, IfMarked, SecurityChange, SecurityRows, SecurityStore, StateStoreError, SystemRandom, UserRow,
-};
-use ottla_storage_local::{LocalStorageError, RealDisk, formats::access::write_access};
+use ottla_storage::{SecurityChange, SecurityStore, StateStoreError, SystemRandom, UserRow};
+use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::{IdleState, IdleStateError};
 use thiserror::Error;
 
@@ -108,20 +106,15 @@ async fn add(name: &str, data: &Path) -> Result<Outcome, UserError> {
     // Opened first, so that nobody types a password in vain.
     let state = IdleState::open_or_create(data).map_err(|error| opening(data, error))?;
     let password = password::read(name)?;
-    let SecurityRows { users, acls, .. } = state.security().load_security().await?;
-    // Without a mark, the data would look like secured data of an older version.
-    if users.is_empty() && acls.is_empty() {
-        write_access(&RealDisk::new(false), data, &AccessMark::Open, IfMarked::Keep)
-            .map_err(|error| UserError::Data(IdleStateError::Io(data.display().to_string(), error)))?;
-    }
+    let users = state.security().load_security().await?.users;
     let exists = users.iter().any(|user| user.name == name);
     let others = users.iter().filter(|user| user.name != name).count();
     if others + Mechanism::ALL.len() > USERS_MAX {
         return Err(UserError::Full);
     }
     let credentials = credentials(&password, &SystemRandom::open()?);
-    let changes = credentials.iter().map(|it| SecurityChange::SetUser(user_row(name, it))).collect();
-    state.security().change_security(changes).await?;
+    let rows = credentials.iter().map(|it| user_row(name, it)).collect();
+    state.set_users(rows).await.map_err(UserError::Data)?;
     Ok(if exists { Outcome::Changed(name.into()) } else { Outcome::Added(name.into()) })
 }
 

@@ -1,12 +1,17 @@
 //! The state database of a data directory that no broker is using. Programs change users in it before the first
 //! start, or while the broker is stopped.
 
-use std::{io, path::Path, sync::Arc};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use ottla_storage::SecurityStore;
+use ottla_storage::{AccessMark, IfMarked, SecurityChange, SecurityStore, StateStoreError, UserRow};
 use ottla_storage_local::{
     LocalStorageError, RealDisk, RecoveryError, STATE_FILE, StateDb,
     formats::{
+        access::write_access,
         directory::{DirLock, lock, state_file},
         repair_swap,
     },
@@ -19,9 +24,10 @@ pub struct IdleState {
     // Closed before the directory is unlocked.
     state: StateDb,
     _lock: DirLock,
+    dir: PathBuf,
 }
 
-/// Why the database cannot be opened.
+/// Why the database cannot be opened or changed.
 #[derive(Debug, Error)]
 pub enum IdleStateError {
     #[error("{0} is not a data directory: give the directory of the broker with --data")]
@@ -31,6 +37,8 @@ pub enum IdleStateError {
     /// The contents cannot be used.
     #[error(transparent)]
     Open(#[from] LocalStorageError),
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
 }
 
 impl IdleState {
@@ -58,11 +66,22 @@ impl IdleState {
         let path = state_file(dir)?;
         // A fault also fails the request that met it.
         let state = StateDb::open_in_place(&path, Arc::new(|_| {})).map_err(LocalStorageError::from)?;
-        Ok(Self { state, _lock: lock })
+        Ok(Self { state, _lock: lock, dir: dir.into() })
     }
 
     /// The users, permissions and quotas.
     pub fn security(&self) -> &impl SecurityStore {
         &self.state
+    }
+
+    /// Adds these passwords, or replaces them.
+    pub async fn set_users(&self, users: Vec<UserRow>) -> Result<(), IdleStateError> {
+        let stored = self.security().load_security().await?;
+        // Without a mark, the data would look like secured data of an older version.
+        if stored.users.is_empty() && stored.acls.is_empty() {
+            write_access(&RealDisk::new(false), &self.dir, &AccessMark::Open, IfMarked::Keep)
+                .map_err(|error| IdleStateError::Io(self.dir.display().to_string(), error))?;
+        }
+        Ok(self.security().change_security(users.into_iter().map(SecurityChange::SetUser).collect()).await?)
     }
 }

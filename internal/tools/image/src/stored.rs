@@ -8,11 +8,8 @@ use std::{
     path::PathBuf,
 };
 
-use ottla_storage::{AccessMark, IfMarked, SecurityChange, SecurityStore, UserRow};
-use ottla_storage_local::{
-    RealDisk,
-    formats::access::{read_access, write_access},
-};
+use ottla_storage::{AccessMark, SecurityStore, UserRow};
+use ottla_storage_local::{RealDisk, formats::access::read_access};
 use ottla_storage_tools::IdleState;
 
 /// An empty file. The tools for data directories know all names that begin like this one.
@@ -58,13 +55,8 @@ impl Stored {
         if !self.may_have_rules() {
             self.create_dir()?;
             self.set_follows_kafka(follows_kafka)?;
-            // Without a mark, the data would look like secured data of an older version.
-            write_access(&RealDisk::new(false), &self.dir, &AccessMark::Open, IfMarked::Keep)?;
         }
-        let state = IdleState::open_or_create(&self.dir)?;
-        Ok(block_on(
-            state.security().change_security(users.into_iter().map(SecurityChange::SetUser).collect()),
-        )??)
+        Ok(block_on(IdleState::open_or_create(&self.dir)?.set_users(users))??)
     }
 
     fn create_dir(&self) -> io::Result<()> {
