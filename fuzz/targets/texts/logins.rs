@@ -61,7 +61,7 @@ pub fn scram_users(input: &[u8]) -> bool {
 
 pub fn jaas(input: &[u8]) -> bool {
     let [text] = texts(input);
-    jaas::parse(&text).is_ok() & ottla_cli_base::jaas::options(&text).is_some()
+    jaas::parse(&text).is_ok() & ottla_text::jaas::lenient_options(&text).is_some()
 }
 
 /// There is no password, because the key decides how long decrypting takes.

@@ -6,6 +6,8 @@ use std::fmt;
 
 use crate::line_at_end;
 
+pub const JAAS: &str = "sasl.jaas.config";
+
 /// A section of a file, such as `KafkaServer { … };`.
 pub struct Section {
     pub name: String,
@@ -66,6 +68,29 @@ pub fn modules(text: &str) -> Result<Vec<LoginModule>, SyntaxError> {
     Ok(modules)
 }
 
+/// The options in a value of `sasl.jaas.config`, in their order. `None` if a quote is not closed.
+///
+/// Unlike [`modules`], it skips all other text, and a value without quotes ends only at white space or `;`.
+pub fn lenient_options(mut text: &str) -> Option<Vec<(String, String)>> {
+    let mut options = Vec::new();
+    while let Some((before, after)) = text.split_once('=') {
+        text = after.trim_ascii_start();
+        let Some(name) = before.split_ascii_whitespace().next_back() else { continue };
+        let value;
+        if text.starts_with(QUOTES) {
+            (value, text) = split_quoted(text, &[])?;
+        } else {
+            let end = text.find(|it: char| it.is_ascii_whitespace() || it == ';');
+            (value, text) = text.split_at(end.unwrap_or(text.len()));
+            if value.is_empty() {
+                continue;
+            }
+        }
+        options.push((name.into(), unescaped(value)));
+    }
+    Some(options)
+}
+
 const QUOTES: [char; 2] = ['"', '\''];
 
 struct Reader<'a> {
@@ -93,33 +118,15 @@ impl Reader<'_> {
     fn word(&mut self, expected: &'static str) -> Result<String, SyntaxError> {
         self.skip_blanks_and_comments();
         if self.rest.starts_with(QUOTES) {
-            return self.quoted().ok_or_else(|| self.error("a closing quote"));
+            let (inside, rest) =
+                split_quoted(self.rest, &['\n']).ok_or_else(|| self.error("a closing quote"))?;
+            self.rest = rest;
+            return Ok(unescaped(inside));
         }
         let end = self.rest.find(|it: char| it.is_whitespace() || "=;{}/\"'".contains(it));
         let word;
         (word, self.rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         if word.is_empty() { Err(self.error(expected)) } else { Ok(word.into()) }
-    }
-
-    fn quoted(&mut self) -> Option<String> {
-        let mut chars = self.rest.chars();
-        let quote = chars.next()?;
-        let mut text = String::new();
-        loop {
-            text.push(match chars.next()? {
-                '\\' => match chars.next()? {
-                    'n' => '\n',
-                    'r' => '\r',
-                    't' => '\t',
-                    escaped => escaped,
-                },
-                '\n' => return None,
-                end if end == quote => break,
-                other => other,
-            });
-        }
-        self.rest = chars.as_str();
-        Some(text)
     }
 
     fn take(&mut self, symbol: &str) -> bool {
@@ -154,6 +161,37 @@ impl Reader<'_> {
     }
 }
 
+/// Splits text that begins with a quote into the quoted part and the rest. `None` if the quote is not closed before a `forbidden` character.
+fn split_quoted<'a>(text: &'a str, forbidden: &[char]) -> Option<(&'a str, &'a str)> {
+    let mut chars = text.char_indices();
+    let (_, quote) = chars.next()?;
+    loop {
+        match chars.next()? {
+            (_, '\\') => _ = chars.next(),
+            (end, char) if char == quote => return Some((&text[1..end], chars.as_str())),
+            (_, char) if forbidden.contains(&char) => return None,
+            _ => {}
+        }
+    }
+}
+
+fn unescaped(text: &str) -> String {
+    let mut chars = text.chars();
+    let mut plain = String::new();
+    while let Some(char) = chars.next() {
+        plain.push(match char {
+            '\\' => match chars.next().unwrap_or(char) {
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                escaped => escaped,
+            },
+            other => other,
+        });
+    }
+    plain
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,6 +205,21 @@ mod tests {
         assert_eq!(Vec::from_iter(server.modules.iter().map(|it| &it.class)), ["a.Plain", "a.Scram"]);
         let expected = [("user_ann".into(), "a//b\";".into()), ("user_bob".into(), "tea".into())];
         assert_eq!(server.modules[0].options, expected);
+    }
+
+    #[test]
+    fn lenient_options_need_neither_quotes_nor_a_module() {
+        for (text, value) in [
+            ("m required a=api://shop/.default;", "api://shop/.default"),
+            ("a = /*b+{c}'==", "/*b+{c}'=="),
+            (r"m a=b\\c\ d=;", r"b\c\"),
+            (r#"m required a="é\" b=c;\t" stray"#, "é\" b=c;\t"),
+            ("m required \\\n a='b\n';", "b\n"),
+            ("= a=''", ""),
+        ] {
+            assert_eq!(lenient_options(text), Some(vec![("a".into(), value.into())]), "{text}");
+        }
+        assert_eq!(lenient_options(r"m required a='b\' c=d;"), None);
     }
 
     #[test]

@@ -4,15 +4,14 @@ use std::{cell::Cell, env, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
 use ottla_lean::{SortedMap, boxed};
+use ottla_text::jaas::{self, JAAS};
 use tokio::net::TcpStream;
 
 pub use crate::client_properties::{Pair, pair};
 use crate::{
     client_properties::ClientProperties,
     failure::{Exit, Failure, Result},
-    home,
-    jaas::{self, JAAS},
-    oauth,
+    home, oauth,
     own_broker::OwnBroker,
     position, profile, profile_file, properties_file,
     table::{Format, Table},
@@ -355,7 +354,7 @@ fn plain_property((name, value): Pair) -> Pair {
 /// The user in a value of `sasl.jaas.config`.
 fn jaas_user(text: &str) -> Option<String> {
     Config::from_properties([(JAAS, text)]).ok()?;
-    jaas::options(text)?.remove("username")
+    jaas::lenient_options(text)?.into_iter().rfind(|(name, _)| name == "username").map(|(_, user)| user)
 }
 
 /// Splits a list of addresses. As in librdkafka, the port is optional, and so is a prefix such as `PLAINTEXT://`.

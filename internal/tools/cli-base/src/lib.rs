@@ -17,8 +17,6 @@ pub mod context;
 pub mod escapes;
 pub mod failure;
 pub mod interrupt;
-#[doc(hidden)]
-pub mod jaas;
 mod json_record;
 pub mod lookup;
 mod oauth;

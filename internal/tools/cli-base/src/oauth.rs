@@ -11,13 +11,13 @@ use std::{
 use ottla_client::config::{CallbackError, Sasl, Token, Unavailable};
 use ottla_lean::SortedMap;
 use ottla_outbound::{HttpClient, RootCertStore, read_file, trusted_with_password};
+use ottla_text::jaas::{self, JAAS};
 use serde_json::Value;
 
 use crate::{
     client_properties::{ClientProperties, pair},
     failure::{Failure, Result},
     home,
-    jaas::{self, JAAS},
 };
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -53,7 +53,8 @@ pub(crate) fn login(properties: &ClientProperties) -> Result<Option<Sasl>> {
     {
         return Ok(None);
     }
-    let options = jaas::options(properties.property(JAAS).unwrap_or_default())
+    let options = jaas::lenient_options(properties.property(JAAS).unwrap_or_default())
+        .map(SortedMap::from_iter)
         .ok_or_else(|| Failure::usage(format!("{JAAS} has a quote that is not closed")))?;
     let shared = Arc::new((Source::of(properties, &options)?, extensions(properties, &options)?));
     Ok(Some(Sasl::oauth_bearer(move || {

@@ -4,7 +4,7 @@
 
 use ottla_engine::{ADMIN_PASSWORD, rules::check_password, settings::variables};
 use ottla_server::config::ConfiguredUser;
-use ottla_text::jaas::{self, LoginModule, Section};
+use ottla_text::jaas::{self, JAAS, LoginModule, Section};
 
 use crate::{
     bitnami,
@@ -15,7 +15,6 @@ use crate::{
     sources::Entry,
 };
 
-const JAAS: &str = "sasl.jaas.config";
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 
 /// Returns the users, and removes their passwords from the settings.

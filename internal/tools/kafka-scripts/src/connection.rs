@@ -7,7 +7,7 @@ use ottla_cli_base::{
     failure::Exit,
     text::{self, Fallback},
 };
-use ottla_text::jaas;
+use ottla_text::jaas::{self, JAAS};
 
 use crate::{
     args::{Args, ottla_flags},
@@ -20,7 +20,6 @@ use crate::{
 pub const FLAGS: &str = "--bootstrap-server= --broker-list= -b= --zookeeper= --command-config= --producer.config= \
     --consumer.config= --command-property= --producer-property= --consumer-property=";
 const ADDRESSES: &str = "bootstrap-server broker-list b";
-const JAAS: &str = "sasl.jaas.config";
 pub const TIMEOUT: &str = "default.api.timeout.ms";
 /// Init containers rely on the minute for which Kafka's scripts wait for a broker.
 pub const TIMEOUT_MS: &str = "60000";
