@@ -21,6 +21,8 @@ pub enum Command {
     ServerStart { arguments: Vec<String> },
     /// Start it with the flags of `redpanda start`.
     Redpanda { flags: Vec<String> },
+    /// Print the setting that `rpk cluster config set` changes for a property, or fail.
+    RedpandaSetting { property: String },
     /// Store users before the broker starts.
     AddScram {
         /// The broker's server.properties
@@ -43,6 +45,13 @@ impl Command {
             Self::Launch => start(Entry::Launch),
             Self::ServerStart { arguments } => start(Entry::ServerStart(arguments)),
             Self::Redpanda { flags } => start(Entry::Redpanda(flags)),
+            Self::RedpandaSetting { property } => {
+                let Some(setting) = ottla_image::live_redpanda_setting(property) else {
+                    return ExitCode::FAILURE;
+                };
+                println!("{setting}");
+                ExitCode::SUCCESS
+            }
             Self::AddScram { config, name, credentials } => {
                 let entry =
                     if config.is_some() { Entry::ServerStart(config.as_slice()) } else { Entry::Launch };

@@ -105,6 +105,7 @@ def test_unknown_calls_are_refused(host: Host) -> None:
         "rpk topic consume a -f '%v{hex}'": "support --format",
         "rpk topic list -X tls.insecure_skip_verify=true": "support -X tls.insecure_skip_verify",
         "rpk cluster config set enable_sasl true": "cannot change enable_sasl",
+        "rpk cluster config set node_id 1": "support changes of node_id",
     }.items():
         contains(init.shell(call, code=1), message)
     for call in "dub template a b", "cub kafka-ready 1 soon", "cub kafka-ready 1 1 -b", "cub sr-ready localhost 1 1 --secure":

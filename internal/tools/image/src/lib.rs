@@ -33,6 +33,7 @@ mod write_access;
 pub use container::Container;
 pub use findings::Findings;
 pub use ports::HealthPorts;
+pub use redpanda::live_redpanda_setting;
 pub use sources::Entry;
 pub use start::{Start, add_scram_users, prepare};
 pub use write_access::data_advice;

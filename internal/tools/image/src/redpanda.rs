@@ -14,22 +14,30 @@ const BOOTSTRAP_FILE: &str = "/etc/redpanda/.bootstrap.yaml";
 const BOOTSTRAP_USER: &str = "RP_BOOTSTRAP_USER";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// The properties that have a setting with the same meaning and unit.
-const SETTINGS: [(&str, &str); 13] = [
+/// The properties that `rpk cluster config set` can change. Each has a setting with the same meaning and unit.
+const LIVE_SETTINGS: [(&str, &str); 8] = [
     ("auto_create_topics_enabled", "auto.create.topics.enable"),
     ("default_topic_partitions", "num.partitions"),
     ("delete_retention_ms", "log.retention.ms"),
+    ("kafka_batch_max_bytes", "message.max.bytes"),
+    ("log_cleanup_policy", "log.cleanup.policy"),
+    ("log_retention_ms", "log.retention.ms"),
+    ("log_segment_size", "log.segment.bytes"),
+    ("retention_bytes", "log.retention.bytes"),
+];
+/// The other properties that have such a setting.
+const START_SETTINGS: [(&str, &str); 5] = [
     ("group_initial_rebalance_delay", "group.initial.rebalance.delay.ms"),
     ("group_max_session_timeout_ms", "group.max.session.timeout.ms"),
     ("group_min_session_timeout_ms", "group.min.session.timeout.ms"),
-    ("kafka_batch_max_bytes", "message.max.bytes"),
-    ("log_cleanup_policy", "log.cleanup.policy"),
     ("log_message_timestamp_type", "log.message.timestamp.type"),
-    ("log_retention_ms", "log.retention.ms"),
-    ("log_segment_size", "log.segment.bytes"),
     ("node_id", "node.id"),
-    ("retention_bytes", "log.retention.bytes"),
 ];
+
+/// The setting that `rpk cluster config set` changes for this property.
+pub fn live_redpanda_setting(property: &str) -> Option<&'static str> {
+    setting_in(&LIVE_SETTINGS, property)
+}
 
 pub fn read(container: &Container, arguments: &[String], findings: &mut Findings) -> Settings {
     let flags = Flags::parse(container, arguments);
@@ -180,7 +188,7 @@ impl Properties {
             value.split([',', '[', ']']).map(|it| it.trim().trim_matches(QUOTES)).filter(|it| !it.is_empty());
         match name {
             _ if value == "null" => {}
-            _ if let Some((_, setting)) = SETTINGS.iter().find(|(property, _)| *property == name) => {
+            _ if let Some(setting) = live_redpanda_setting(name).or(setting_in(&START_SETTINGS, name)) => {
                 self.settings.set(setting, value, origin);
             }
             "data_directory" => self.settings.set("log.dirs", format!("{value}/ottla"), origin),
@@ -209,6 +217,10 @@ impl Properties {
             _ => self.ignored.push(name.into()),
         }
     }
+}
+
+fn setting_in(table: &[(&str, &'static str)], property: &str) -> Option<&'static str> {
+    table.iter().find(|(name, _)| *name == property).map(|(_, setting)| *setting)
 }
 
 /// Whether a property can restrict access to something that Ottla serves.
