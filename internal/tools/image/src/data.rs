@@ -9,6 +9,7 @@ use std::{
 
 use ottla_engine::shell::quoted;
 use ottla_storage_local::STATE_FILE;
+use ottla_storage_tools::offline::IMPORT_FOLDER;
 
 use crate::{container::Container, findings::Findings, settings::Settings, write_access};
 
@@ -197,7 +198,7 @@ impl Search<'_> {
 
 /// The data gets its name last, so that no broker starts from a failed import. `--volumes-from` also finds an anonymous volume.
 fn import_advice(sources: &str, target: &Path) -> String {
-    let unfinished = word(&target.with_extension("new"));
+    let unfinished = word(&target.with_file_name(IMPORT_FOLDER));
     let script = format!(
         "ottla storage import {sources} --data {unfinished} && chown -R {} {unfinished} && mv -T {unfinished} {}",
         write_access::user_and_group(),

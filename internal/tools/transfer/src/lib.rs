@@ -18,7 +18,7 @@ use std::{fmt, fs::File, io::Write, path::Path};
 
 use ottla_records::TimestampMs;
 use ottla_storage::Random;
-use ottla_storage_tools::offline::failed;
+use ottla_storage_tools::offline::{IMPORT_FOLDER, failed};
 
 use crate::error::Result;
 
@@ -94,8 +94,11 @@ fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Checks that `target`, which may be missing, does not lie in `source`.
+/// Checks that `target`, which may be missing, does not lie in `source`. It may be the [`IMPORT_FOLDER`] of Kafka's directory.
 fn check_outside(target: &Path, source: &Path) -> Result<()> {
+    if target == source.join(IMPORT_FOLDER) && source.join(kafka::log_dir::META).exists() {
+        return Ok(());
+    }
     let existing = Path::new(".").join(target).ancestors().find_map(|it| it.canonicalize().ok());
     if existing.zip(source.canonicalize().ok()).is_some_and(|(target, source)| target.starts_with(source)) {
         let (target, source) = (target.display(), source.display());

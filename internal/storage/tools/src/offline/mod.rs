@@ -23,6 +23,10 @@ pub use self::{
 };
 use crate::inspect::InspectError;
 
+/// The only folder of Kafka's log directory that an import may write to. In a container, that directory is often the whole
+/// volume. No partition has this name.
+pub const IMPORT_FOLDER: &str = "ottla.new";
+
 /// Why logs cannot be added or read.
 #[derive(Debug, Error)]
 pub enum OfflineError {

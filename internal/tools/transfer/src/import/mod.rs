@@ -38,9 +38,7 @@ const UNSEEN_PRODUCERS: i64 = 1 << 32;
 /// # Errors
 /// See [`TransferError`](crate::TransferError). The data directory then has the topics that it had before.
 pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<Summary> {
-    // In a container, Kafka's directory is often the whole volume. No partition has the name of this folder.
-    let mut others = sources.iter().filter(|source| job.data != source.join("ottla.new"));
-    others.try_for_each(|source| check_outside(job.data, source))?;
+    sources.iter().try_for_each(|source| check_outside(job.data, source))?;
     if job.data.join(log_dir::META).exists() {
         return Err(Refused(format!(
             "{} has Kafka's files: give --data another directory",

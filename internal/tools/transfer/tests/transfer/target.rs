@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ottla_storage::Storage;
-use ottla_transfer::{Job, import};
+use ottla_transfer::{Job, export, import};
 
 use crate::{kafka::*, ottla::*};
 
@@ -63,6 +63,16 @@ async fn unsuitable_directories_are_refused() {
     says(ottla.import(&[&kafka]).unwrap_err(), "lies in the source");
     ottla.data = other.path();
     says(ottla.import(&[&kafka]).unwrap_err(), "has Kafka's files");
+}
+
+#[test]
+fn only_an_import_may_write_to_one_folder_of_its_source() {
+    let kafka = source();
+    let mut ottla = Ottla::new();
+    ottla.data = kafka.path().join("ottla.new");
+    says(ottla.import(&[&kafka]).unwrap(), "2 topics");
+    let exported = ottla.run(&[], |job| export(job, &job.data.join("ottla.new"), 1));
+    says(exported.unwrap_err(), "lies in the source");
 }
 
 #[tokio::test]
