@@ -54,7 +54,7 @@ def test_users_of_jaas_and_of_the_entry_script(host: Host) -> None:
     env = {
         "KAFKA_LISTENERS": "A://:9092,B://:9093",
         "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "A:SASL_PLAINTEXT,B:SASL_PLAINTEXT",
-        "KAFKA_LISTENER_NAME_B_PLAIN_SASL_JAAS_CONFIG": f'{PLAIN} user_bob="b";',
+        "KAFKA_LISTENER_NAME_B_PLAIN_SASL_JAAS_CONFIG": f'{PLAIN} user_ann="other" user_bob="b";',
         "KAFKA_OPTS": "-Djava.security.auth.login.config=/jaas",
         "KAFKA_SASL_ENABLED_MECHANISMS": "PLAIN,SCRAM-SHA-256",
     }
@@ -64,6 +64,7 @@ def test_users_of_jaas_and_of_the_entry_script(host: Host) -> None:
     files = {"/jaas": f'KafkaServer {{ {PLAIN} user_ann="a" user_di="unused"; }};'}
     broker = start(Container(host, "ottla-kafka", env, command=["sh", "-ec", script], files=files))
     assert logs_in(broker, "PLAIN", "ann", "a") and logs_in(broker, "PLAIN", "bob", "b", 9093)
+    assert logs_in(broker, "PLAIN", "ann", "other", 9093) and not logs_in(broker, "PLAIN", "ann", "a", 9093)
     assert not logs_in(broker, "PLAIN", "bob", "b") and not logs_in(broker, "SCRAM-SHA-256", "ann", "a")
     assert logs_in(broker, "SCRAM-SHA-256", "cy", "c") and logs_in(broker, "SCRAM-SHA-256", "di", "d")
     assert not logs_in(broker, "PLAIN", "di", "unused") and '"di" keeps its stored password' in broker.log()

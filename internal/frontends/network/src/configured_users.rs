@@ -28,26 +28,21 @@ struct Credentials {
 impl ConfiguredUsers {
     /// If a listener has a name twice, the first password counts.
     pub(crate) fn new(users: &[ConfiguredUser], broker: &Broker) -> Self {
-        for ConfiguredUser { name, password, listener, .. } in users {
-            if is_stored(broker, name) && !broker.security().password_credential(name).has_password(password)
-            {
-                // No condition: this is normal after a change of the password.
-                tracing::warn!(
-                    "{name:?} keeps its stored password, which differs from the one for the listener {listener}; `ottla user add` changes it"
-                );
-            }
-        }
+        warn_of_stored_passwords(users, broker);
+        // Hashing is slow, and most users have the same password on each listener.
+        let mut hashed = HashMap::new();
         let entries = users.iter().rev().map(|user| {
-            let credential = |mechanism| {
-                // Anybody can request a salt. That of an unknown name does not reveal that the user exists.
-                let salt = broker.security().credential(&user.name, mechanism).salt;
-                Credential::new(mechanism, &user.password, salt, ITERATIONS_DEFAULT)
+            let mut credential = |mechanism: Mechanism| {
+                let hash = || {
+                    // Anybody can request a salt. That of an unknown name does not reveal that the user exists.
+                    let salt = broker.security().credential(&user.name, mechanism).salt;
+                    Credential::new(mechanism, &user.password, salt, ITERATIONS_DEFAULT)
+                };
+                hashed.entry((&user.name, &user.password, mechanism)).or_insert_with(hash).clone()
             };
+            let plain = credential(Mechanism::Sha512);
             let scram = Mechanism::ALL.into_iter().filter(|_| user.allows_scram).map(credential).collect();
-            (
-                (user.listener.clone(), user.name.clone()),
-                Credentials { plain: credential(Mechanism::Sha512), scram },
-            )
+            ((user.listener.clone(), user.name.clone()), Credentials { plain, scram })
         });
         Self(entries.collect())
     }
@@ -67,6 +62,19 @@ impl ConfiguredUsers {
 
 pub(crate) fn is_stored(broker: &Broker, user: &str) -> bool {
     Mechanism::ALL.into_iter().any(|mechanism| broker.security().has_password(user, mechanism))
+}
+
+fn warn_of_stored_passwords(users: &[ConfiguredUser], broker: &Broker) {
+    let mut checked = HashMap::new();
+    for ConfiguredUser { name, password, listener, .. } in users {
+        let differs = || !broker.security().password_credential(name).has_password(password);
+        if is_stored(broker, name) && *checked.entry((name, password)).or_insert_with(differs) {
+            // No condition: this is normal after a change of the password.
+            tracing::warn!(
+                "{name:?} keeps its stored password, which differs from the one for the listener {listener}; `ottla user add` changes it"
+            );
+        }
+    }
 }
 
 impl fmt::Debug for ConfiguredUser {
