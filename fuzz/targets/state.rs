@@ -1,4 +1,4 @@
-//! Stored state, and the messages between the brokers of a cluster.
+//! Stored state, the messages between the brokers of a cluster, and the answers of a name server.
 
 #![no_main]
 
@@ -10,6 +10,7 @@ use ottla_fuzz_checks::{
 use ottla_gateway::ports;
 use ottla_mirror::{commit_text, offset_map};
 use ottla_mqtt::fuzzing as mqtt;
+use ottla_network::fuzzing as dns;
 use ottla_records::{
     BatchBuilder, NewHeader, NewRecord, Offset, PartitionIndex, RecordBatch, TopicId, crc::crc32c,
 };
@@ -46,6 +47,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("bucket-mark", |it| keeps_own_bytes(cluster::bucket_mark, it)),
     Parser::new("notice", |it| cluster::Notice::parse(1, &String::from_utf8_lossy(it)).is_some()),
     Parser::new("receipt", |it| Receipt::parse("group", &String::from_utf8_lossy(it)).is_ok()),
+    Parser::new("dns-answer", dns_answer),
 ];
 
 #[global_allocator]
@@ -122,6 +124,12 @@ fn gateway_ports(input: &[u8]) -> bool {
     let parse = |text: &str| ports::Ports::parse(text, "kafka:9092", 8);
     let ports = parse(&String::from_utf8_lossy(input));
     ports.inspect(|it| assert!(parse(&it.text("kafka:9092")).is_some())).is_some()
+}
+
+fn dns_answer(input: &[u8]) -> bool {
+    let Some(name) = dns::name_in(input) else { return dns::address_in(input).is_some() };
+    assert!(name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it)), "{name:?}");
+    true
 }
 
 fn mirror_commit(input: &[u8]) -> Option<Vec<u8>> {

@@ -20,8 +20,7 @@ const NAME_PARTS_MAX: usize = 128;
 
 /// The name of an address, if it has one. The caller limits the time.
 pub(crate) async fn name_of(server: SocketAddr, address: IpAddr) -> io::Result<Option<String>> {
-    let message = ask(server, &reverse_name(address), PTR).await?;
-    Ok(first_answer(&message, PTR).and_then(|at| read_name(&message, at)).map(|(name, _)| name))
+    Ok(name_in(&ask(server, &reverse_name(address), PTR).await?))
 }
 
 /// The first address of a name that [`name_of`] returned, or of its first labels.
@@ -31,12 +30,22 @@ pub(crate) async fn address_of(
     wants_ipv6: bool,
 ) -> io::Result<Option<IpAddr>> {
     let kind = if wants_ipv6 { AAAA } else { A };
-    let message = ask(server, name, kind).await?;
-    let data = first_answer(&message, kind).and_then(|at| message.get(at..)).unwrap_or_default();
-    Ok(match wants_ipv6 {
-        true => data.first_chunk::<16>().copied().map(IpAddr::from),
-        false => data.first_chunk::<4>().copied().map(IpAddr::from),
-    })
+    let address = address_in(&ask(server, name, kind).await?);
+    Ok(address.filter(|it| it.is_ipv6() == wants_ipv6))
+}
+
+/// The first answer of a message, if it is a name.
+pub fn name_in(message: &[u8]) -> Option<String> {
+    read_name(message, first_answer(message, PTR)?).map(|(name, _)| name)
+}
+
+/// The first answer of a message, if it is an address.
+pub fn address_in(message: &[u8]) -> Option<IpAddr> {
+    let data = |kind| message.get(first_answer(message, kind)?..);
+    match data(A) {
+        Some(bytes) => bytes.first_chunk::<4>().copied().map(IpAddr::from),
+        None => data(AAAA)?.first_chunk::<16>().copied().map(IpAddr::from),
+    }
 }
 
 fn reverse_name(address: IpAddr) -> String {
@@ -124,17 +133,16 @@ pub(crate) mod tests {
 
     #[test]
     fn a_damaged_answer_has_no_name() {
-        let name = |message: &[u8]| Some(read_name(message, first_answer(message, PTR)?)?.0);
         let query = [&HEADER[..], &encode_name("q"), &[0, PTR, 0, 1]].concat();
         let whole = answer(&query, &[("q", "kafka.shop_default")]);
-        assert_eq!(name(&whole).unwrap(), "kafka.shop_default");
-        assert!((0..whole.len()).all(|length| name(&whole[..length]).is_none()));
-        assert_eq!(name(&answer(&query, &[("q", "two words")])), None);
+        assert_eq!(name_in(&whole).unwrap(), "kafka.shop_default");
+        assert!((0..whole.len()).all(|length| name_in(&whole[..length]).is_none()));
+        assert_eq!(name_in(&answer(&query, &[("q", "two words")])), None);
         assert_eq!(read_name(&[1, b'a', 0xc0, 0], 0), None);
         for (at, byte) in (0..whole.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
             let mut changed = whole.clone();
             changed[at] = byte;
-            let found = name(&changed).unwrap_or_default();
+            let found = name_in(&changed).unwrap_or_default();
             assert!(found.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it)), "{found:?}");
         }
     }

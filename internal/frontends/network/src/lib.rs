@@ -59,3 +59,9 @@ pub use threads::{Network, NetworkConfig, Server, Threads};
 pub use tls::{HandshakeError, Tls};
 pub use tokens::{TokenCheck, TokenUser};
 pub use when_woken::when_woken;
+
+/// The parsers of a name server's answers.
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use crate::dns::{address_in, name_in};
+}
