@@ -23,7 +23,7 @@ use crate::{
 const BOOTSTRAP: &str = "bootstrap.servers";
 /// The other name of [`BOOTSTRAP`] in librdkafka.
 const BROKER_LIST: &str = "metadata.broker.list";
-const TIMEOUT: &str = "default.api.timeout.ms";
+pub const TIMEOUT: &str = "default.api.timeout.ms";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 /// How long a broker may refuse connections because it is still starting.
 const START_TIME: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use std::{env, path::Path};
 
 use ottla_cli_base::{
-    context::Context,
+    context::{Context, TIMEOUT},
     failure::Exit,
     text::{self, Fallback},
 };
@@ -20,7 +20,6 @@ use crate::{
 pub const FLAGS: &str = "--bootstrap-server= --broker-list= -b= --zookeeper= --command-config= --producer.config= \
     --consumer.config= --command-property= --producer-property= --consumer-property=";
 const ADDRESSES: &str = "bootstrap-server broker-list b";
-pub const TIMEOUT: &str = "default.api.timeout.ms";
 /// Init containers rely on the minute for which Kafka's scripts wait for a broker.
 pub const TIMEOUT_MS: &str = "60000";
 

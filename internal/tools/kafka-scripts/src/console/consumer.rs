@@ -5,16 +5,16 @@ use ottla_cli_base::{
         self,
         template::{Part, Template},
     },
-    context::Context,
+    context::{Context, TIMEOUT},
     failure::{Exit, Failure},
     terminal,
 };
 
-use super::line_format::LineFormat;
+use super::{line_format::LineFormat, set_client_defaults};
 use crate::{
     args::{Args, ottla_flags, parsed},
-    connection::{TIMEOUT, TIMEOUT_MS, set_default},
-    error::{Exception, Result, usage},
+    connection::TIMEOUT_MS,
+    error::{Exception, Result, ScriptError, usage},
     script::Script,
 };
 
@@ -54,8 +54,7 @@ async fn run(args: &Args, context: &mut Context) -> Result {
             .set_properties([(TIMEOUT.into(), idle_ms.clamp(TIMEOUT_MS_MIN, i32::MAX as u64).to_string())]);
     }
     context.set_properties(args.value("isolation-level").map(|it| ("isolation.level".into(), it.into())));
-    set_default(context, "client.id", "console-consumer");
-    set_default(context, "allow.auto.create.topics", "true");
+    set_client_defaults(context, "console-consumer");
 
     let printed = consume::print_topics(&flags, context).await?;
     if printed.is_interrupted {
@@ -117,9 +116,7 @@ fn encoding(part: &str, format: &mut LineFormat, args: &Args) -> Result<&'static
         Some("String" | "UUID" | "ByteArray") => Ok("raw"),
         Some("Short" | "Integer" | "Long") => Ok("int"),
         Some("Float" | "Double") => Ok("float"),
-        _ => Err(usage(format!(
-            "This image has no Java, and cannot run {class}. See --{part}-as of ottla consume"
-        ))),
+        _ => Err(needs_java(class, &format!("--{part}-as"))),
     }
 }
 
@@ -127,9 +124,7 @@ fn template(format: &mut LineFormat, args: &Args) -> Result<Template> {
     match args.value("formatter") {
         Some(class) if class.ends_with(".NoOpMessageFormatter") => return Ok(Template(Vec::new())),
         Some(class) if !class.ends_with(".DefaultMessageFormatter") => {
-            return Err(usage(format!(
-                "This image has no Java, and cannot run {class}. See --format of ottla consume"
-            )));
+            return Err(needs_java(class, "--format"));
         }
         _ => {}
     }
@@ -146,4 +141,8 @@ fn template(format: &mut LineFormat, args: &Args) -> Result<Template> {
     let mut parts = shown.join(&Part::Text(format.separator("key.separator", "\t")));
     parts.extend((!shown.is_empty()).then_some(Part::Text(format.separator("line.separator", "\n"))));
     Ok(Template(parts))
+}
+
+fn needs_java(class: &str, replacement: &str) -> ScriptError {
+    usage(format!("This image has no Java, and cannot run {class}. See {replacement} of ottla consume"))
 }

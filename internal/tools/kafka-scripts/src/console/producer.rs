@@ -6,7 +6,7 @@ use ottla_cli_base::{
     produce::{self, ConsoleSyntax},
 };
 
-use super::line_format::LineFormat;
+use super::{line_format::LineFormat, set_client_defaults};
 use crate::{
     args::{Args, ottla_flags},
     connection::set_default,
@@ -49,8 +49,7 @@ async fn run(args: &Args, context: &mut Context) -> Result {
     context.set_properties(
         args.iter().filter_map(client_property).map(|(name, value)| (name.into(), value.into())),
     );
-    set_default(context, "client.id", "console-producer");
-    set_default(context, "allow.auto.create.topics", "true");
+    set_client_defaults(context, "console-producer");
     allow_slow_requests(context);
     Ok(produce::run(flags, context).await?)
 }

@@ -6,13 +6,15 @@ mod list;
 mod reset;
 
 use ottla_cli::group::Selection;
-use ottla_cli_base::{context::Context, failure::Exit};
+use ottla_cli_base::{
+    context::{Context, TIMEOUT},
+    failure::Exit,
+};
 use ottla_client::Admin;
 use ottla_lean::SortedSet;
 
 use crate::{
     args::{Args, parsed},
-    connection::TIMEOUT,
     error::{Result, ScriptError},
     ottla_format,
     output::say,
@@ -72,11 +74,9 @@ async fn act(admin: &Admin, action: &str, args: &Args) -> Result {
         "delete" => delete::groups(admin, ids).await,
         "reset-offsets" => reset::run(admin, ids, &topics, args).await,
         _ => {
-            args.required("group").and(args.required("topic"))?;
-            for id in ids {
-                delete::offsets(admin, id, &topics).await?;
-            }
-            Ok(())
+            let id = args.required("group")?;
+            args.required("topic")?;
+            delete::offsets(admin, id, &topics).await
         }
     }
 }
