@@ -41,18 +41,40 @@ def equal(actual: object, expected: object) -> None:
     assert actual == expected, f"{actual!r} is not {expected!r}"
 
 
+def contains(text: str, pattern: str) -> None:
+    assert re.search(pattern, text, re.MULTILINE), f"{text!r} lacks {pattern}"
+
+
+def certificate(name: str) -> str:
+    """A private key and its self-signed certificate, for a name such as `DNS:broker`."""
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -keyout -"
+    return run(*request.split(), "-addext", f"subjectAltName={name}")
+
+
+def advertised_to(*kcat: str) -> str:
+    """The first broker's address, as this call of kcat sees it."""
+    return json.loads(run(*kcat, "-m", "60", "-LJ"))["brokers"][0]["name"]
+
+
+def neighbour(host: "Host", network: str = NETWORK, name: str = "app", **env: str) -> "Container":
+    """Starts an idle container that has a shell and the tools."""
+    container = Container(host, "ottla-kafka", env, name, network=network, command=["sleep", "1d"])
+    container.start()
+    return container
+
+
 def round_trip(bootstrap: str, advertised: str, client: "Handle | None" = None) -> None:
     """Checks the advertised address, produces and consumes: with kcat on the host, or with ottla in a container."""
     if client:
         topic = f"from-{client.name}"
         described = client.exec("ottla", "cluster", "describe", "-b", bootstrap)
-        assert re.search(advertised.replace(":", r"[:\s]+"), described), described
+        contains(described, advertised.replace(":", r"[:\s]+"))
         client.exec("ottla", "topic", "create", topic, "-b", bootstrap)
         client.exec("ottla", "produce", topic, "-b", bootstrap, text="one\ntwo\n")
         equal(client.exec("ottla", "consume", topic, "-n", "2", "-b", bootstrap), "one\ntwo\n")
     else:
         kcat = ["kcat", "-b", bootstrap, "-m", "60", "-X", "broker.address.family=v4", "-t", "from-host"]
-        equal(json.loads(run(*kcat, "-LJ"))["brokers"][0]["name"], advertised)
+        equal(advertised_to(*kcat), advertised)
         run(*kcat, "-P", "-p0", text="one\ntwo\n")
         equal(run(*kcat, "-C", "-p0", "-o0", "-c2", "-X", "fetch.wait.max.ms=10"), "one\ntwo\n")
 
@@ -210,8 +232,8 @@ class Compose:
         self.command = ["docker", "compose", "--project-name=project", *(f"--file={it}" for it in paths)]
         host.cleanup.callback(run, "docker", "network", "prune", "--force", "--filter=label=com.docker.compose.project")
 
-    def run(self, *arguments: str, code: int = 0) -> str:
-        return run(*self.command, *arguments, code=code)
+    def run(self, *arguments: str) -> str:
+        return run(*self.command, *arguments)
 
     def up(self, *arguments: str) -> None:
         """Starts the services, and waits until they are healthy."""

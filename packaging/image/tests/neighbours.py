@@ -5,17 +5,11 @@ import os
 import socket
 from pathlib import Path
 
-from engine import NETWORK, RECIPE, Compose, Container, Handle, Host, equal, round_trip, run
+from engine import NETWORK, RECIPE, Compose, Container, Handle, Host, advertised_to, certificate, equal, neighbour, round_trip, run
 from ottla_image import start
 
 HOST_ADDRESS = "10.90.0.1"
 SCHEMA = json.dumps({"schema": '"string"'})
-
-
-def neighbour(host: Host, network: str = NETWORK, name: str = "app") -> Container:
-    container = Container(host, "ottla-kafka", name=name, network=network, command=["sleep", "1d"])
-    container.start()
-    return container
 
 
 def check_http(client: Handle | None, url: str, status: int, text: str = "", body: str = "", headers: str = "") -> None:
@@ -32,16 +26,6 @@ def check_own_commands(broker: Handle) -> None:
     broker.exec("ottla", "produce", "inside", text="tea\n")
     equal(broker.exec("ottla", "consume", "inside", "--until", "end"), "tea\n")
     assert "Budget" in broker.exec("ottla", "debug", "memory")
-
-
-def advertised(*command: str) -> str:
-    """Takes a call of kcat."""
-    return json.loads(run(*command, "-m", "60", "-LJ"))["brokers"][0]["name"]
-
-
-def certificate(name: str) -> str:
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -keyout -"
-    return run(*request.split(), "-addext", f"subjectAltName={name}")
 
 
 def test_the_advertised_name_survives_a_new_container_with_another_address(host: Host) -> None:
@@ -86,7 +70,7 @@ def test_a_dead_name_server_holds_up_nobody(host: Host) -> None:
     silent.sendto(b"the first packet", silent.getsockname())
     equal(silent.recv(512), b"the first packet")
     # Another machine cannot resolve the name.
-    equal(advertised("ip", "netns", "exec", "neighbour", "kcat", "-b", HOST_ADDRESS), f"{broker.address}:9092")
+    equal(advertised_to("ip", "netns", "exec", "neighbour", "kcat", "-b", HOST_ADDRESS), f"{broker.address}:9092")
 
 
 def test_a_certificate_for_the_ip_address_is_enough(host: Host) -> None:

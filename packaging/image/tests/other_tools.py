@@ -3,21 +3,11 @@
 import json
 import re
 
-from engine import Container, Host, equal, run
+from engine import Container, Host, certificate, contains, equal, neighbour
 from kafka_image import SINGLE_NODE, start
 
 # No listener has the usual port.
 REDPANDA = "rpk redpanda start --kafka-addr 0.0.0.0:29092 --advertise-kafka-addr broker:29092".split()
-
-
-def neighbour(host: Host, **env: str) -> Container:
-    container = Container(host, "ottla-kafka", env, name="init", command=["sleep", "600"])
-    container.start()
-    return container
-
-
-def contains(text: str, pattern: str) -> None:
-    assert re.search(pattern, text, re.MULTILINE), f"{text!r} lacks {pattern}"
 
 
 def test_rpk_is_healthy_only_if_a_broker_answers(host: Host) -> None:
@@ -82,8 +72,7 @@ def test_rpk_logs_in_and_creates_users(host: Host) -> None:
 
 
 def test_rpk_and_cub_use_tls(host: Host) -> None:
-    pem = run(*"""openssl req -x509 -newkey rsa:2048 -nodes -keyout - -subj /CN=broker
-        -addext subjectAltName=DNS:broker -addext basicConstraints=CA:FALSE""".split())
+    pem = certificate("DNS:broker")
     env = {"KAFKA_ADVERTISED_LISTENERS": "SSL://broker:9093", "KAFKA_SSL_KEYSTORE_LOCATION": "/broker.pem", "KAFKA_SSL_KEYSTORE_TYPE": "PEM"}
     start(Container(host, "ottla-kafka", env, files={"/broker.pem": pem}))
     init = neighbour(host, REDPANDA_BROKERS="broker:9093")

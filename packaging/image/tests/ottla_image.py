@@ -4,7 +4,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from engine import NETWORK, RECIPE, Compose, Container, Host, equal, round_trip, run
+from engine import NETWORK, RECIPE, Compose, Container, Host, advertised_to, certificate, equal, round_trip, run
 
 DOCKER_DESKTOP = "192.168.65.1"
 
@@ -57,7 +57,7 @@ def test_docker_desktop_and_engines_without_root(host: Host) -> None:
     run("ip", "route", "add", broker.address, "dev", NETWORK, "src", DOCKER_DESKTOP)
     round_trip("localhost:9092", "localhost:9092")
     inside = ["nsenter", "--net", f"--target={broker.inspect()['State']['Pid']}"]
-    assert "at localhost:9092" in run(*inside, "kcat", "-L", "-b", f"{broker.address}:9092")
+    equal(advertised_to(*inside, "kcat", "-b", f"{broker.address}:9092"), "localhost:9092")
 
 
 def test_kubernetes_and_the_binary_alone_advertise_the_dialled_address(host: Host) -> None:
@@ -73,9 +73,8 @@ def test_a_variable_overrides_the_detected_address(host: Host) -> None:
 
 
 def test_a_protected_listener_replaces_the_open_one(host: Host) -> None:
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=broker -keyout -"
     files = {
-        "/etc/ottla/key.pem": run(*request.split()),
+        "/etc/ottla/key.pem": certificate("DNS:broker"),
         "/etc/ottla/ottla.toml": 'listen = ["SASL_SSL://:9093"]\nssl.keystore.location = "/etc/ottla/key.pem"',
     }
     broker = Container(host, "ottla", {"OTTLA_ADMIN_PASSWORD": "a long secret"}, files=files)
