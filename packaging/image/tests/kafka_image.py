@@ -19,6 +19,8 @@ SINGLE_NODE = {
     "KAFKA_TRANSACTION_STATE_LOG_MIN_ISR": "1",
     "KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR": "1",
 }
+# Unless it is told to wait, ottla gives up after a second in which nothing listens.
+OUTWAIT_FIRST_ATTEMPT = "until pidof ottla; do sleep 0.1; done; sleep 2"
 
 
 def start(broker: Container) -> Container:
@@ -66,8 +68,8 @@ def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
     init = Container(host, "ottla-kafka", {"B": "--bootstrap-server=PLAINTEXT://broker:19092"}, "init")
     create = "/opt/kafka/bin/kafka-topics.sh $B --create --topic jobs --partitions 2 --replication-factor 1"
     init.command = ["sh", "-c", f"{create} --config retention.ms=7654321"]
-    broker.command = ["sh", "-c", "sleep 1.5; exec /etc/kafka/docker/run"]
     init.start()
+    init.shell(OUTWAIT_FIRST_ATTEMPT)
     broker.start()
     equal(init.wait_for_exit(), 0)
     init.remove()
@@ -156,7 +158,7 @@ def test_a_volume_that_belongs_to_root(host: Host) -> None:
     (volume / "state.db").unlink()
     for script in "ottla topic create kept", "ottla topic describe kept":
         start(broker).shell(f"{script}; test -f /tmp/kafka-logs/state.db")
-        assert "is lost when the container is removed" in broker.log()
+        broker.wait_for_log("is lost when the container is removed")
         broker.stop()
 
 
@@ -164,7 +166,7 @@ def test_leftover_variables_of_bitnami(host: Host) -> None:
     env = {"KAFKA_CFG_NUM_PARTITIONS": "4", "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "A:PLAINTEXT"}
     broker = Container(host, "ottla-kafka", SINGLE_NODE | env)
     assert "partitions" not in start(broker).shell("cat /opt/kafka/config/server.properties")
-    assert "warning: KAFKA_CFG_NUM_PARTITIONS" in broker.log()
+    broker.wait_for_log("warning: KAFKA_CFG_NUM_PARTITIONS")
 
 
 def test_refusals(host: Host) -> None:

@@ -5,6 +5,8 @@ starts a shell that waits for a script, learns the published port, copies the sc
 They are the quick cover for every change. compat/testcontainers runs the libraries themselves.
 """
 
+import re
+
 from engine import Container, Host, round_trip, run
 
 PORT = 29092
@@ -69,7 +71,9 @@ def check(
             broker.shell(f"until cat /proc/net/tcp* | awk '{{print $2}}' | grep -i :{number:04x}; do sleep 0.1; done")
             run("nc.openbsd", "-z", broker.address, str(number))
     round_trip(f"localhost:{PORT}", f"localhost:{PORT}")
-    assert broker.log().startswith("ottla "), "a step before the broker's start printed an error"
+    # The lines of the broker's own log begin with a date. On a slow or full disk, a warning can come first.
+    output = re.sub(r"(?m)^\d{4}-\d\d-\d\dT.*\n", "", broker.log())
+    assert output.startswith("ottla "), "a step before the broker's start printed an error"
     return broker
 
 
