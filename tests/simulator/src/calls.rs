@@ -3,7 +3,7 @@
 use std::{
     ffi::{CStr, c_char, c_int, c_long, c_uint, c_void},
     ptr,
-    sync::atomic::{AtomicI32, AtomicU32, Ordering},
+    sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering},
     time::Duration,
 };
 
@@ -15,6 +15,8 @@ use crate::scheduler::{self, Signal, Wait};
 const WALL_START: Duration = Duration::from_secs(1_700_000_000);
 /// The same for the monotonic clocks. Programs subtract from them.
 const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
+
+static IS_CLOCK_AHEAD: AtomicBool = AtomicBool::new(false);
 
 /// Replaces functions of the C library. A body runs only on simulated threads. The module with the function's name gets the
 /// function `real`, which calls the original.
@@ -114,7 +116,7 @@ replace! {
         0
     }
 
-    // The lengths of the kernel's files vary. They would change later addresses, which `parking_lot` hashes.
+    // The kernel's files differ between runs, and between machines.
     fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
         let name = CStr::from_ptr(path).to_bytes();
         if name.starts_with(b"/proc/") || name.starts_with(b"/sys/") {
@@ -127,6 +129,13 @@ replace! {
         (0..len).for_each(|at| bytes.add(at).write(scheduler::random() as u8));
         len as isize
     }
+}
+
+/// Runs `work` while the monotonic clocks show a time after the end of any run.
+pub(crate) fn with_clock_ahead(work: impl FnOnce()) {
+    IS_CLOCK_AHEAD.store(true, Ordering::Relaxed);
+    work();
+    IS_CLOCK_AHEAD.store(false, Ordering::Relaxed);
 }
 
 /// Waits on a futex of this process, or wakes it, without the scheduler.
@@ -164,7 +173,11 @@ extern "C" fn run_thread(new: *mut c_void) -> *mut c_void {
 }
 
 fn start_of(clock: clockid_t) -> Duration {
-    if clock == libc::CLOCK_REALTIME { WALL_START } else { MONOTONIC_START }
+    match clock {
+        libc::CLOCK_REALTIME => WALL_START,
+        _ if IS_CLOCK_AHEAD.load(Ordering::Relaxed) => 2 * MONOTONIC_START,
+        _ => MONOTONIC_START,
+    }
 }
 
 /// The simulated time at which a wait ends.

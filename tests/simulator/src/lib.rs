@@ -10,12 +10,15 @@
 //! | `scheduler` | chooses the thread that runs, and keeps the time |
 //! | `calls` | the replaced functions for threads, clocks, random numbers and the kernel's files |
 //! | `sockets` | the replaced functions for sockets |
+//! | `locks` | keeps the addresses of locks from changing a run |
 //!
 //! The replacements need Linux with glibc. Elsewhere the tests run with real threads and real time.
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[macro_use]
 mod calls;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod locks;
 mod runs;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod scheduler;

@@ -77,7 +77,10 @@ pub fn run_seed(seed: u64, body: &(dyn Fn(u64) + Sync)) -> Outcome {
         println!("thread {} {panic}", thread::current().name().unwrap_or("without a name"));
     }));
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    crate::scheduler::begin(seed);
+    {
+        crate::scheduler::begin(seed);
+        crate::locks::stop_fairness_timers();
+    }
     // This thread may have random keys for hash tables already.
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(test_name()).spawn_scoped(scope, || body(seed));
@@ -113,12 +116,9 @@ fn run_again(seed: u64, variables: &[(&str, &str)]) -> Outcome {
     let mut command = Command::new(env::current_exe().expect("a test has a program"));
     command.args(["--exact", &test_name(), "--include-ignored", "--nocapture", "--test-threads=2"]);
     command.env(RUN, format!("{seed:020}")).envs(variables.iter().copied()).stdin(Stdio::null());
-    // SAFETY: between fork and exec, the closure only makes system calls.
+    // SAFETY: between fork and exec, the closure only makes a system call.
     unsafe {
         command.pre_exec(|| {
-            // `parking_lot` hashes the addresses of locks. If the system refuses this, a seed still repeats nearly always.
-            #[cfg(target_os = "linux")]
-            libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong);
             libc::setrlimit(
                 libc::RLIMIT_CPU,
                 &libc::rlimit { rlim_cur: CPU_SECONDS_MAX, rlim_max: CPU_SECONDS_MAX },

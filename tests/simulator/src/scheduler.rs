@@ -5,7 +5,6 @@
 
 use std::{
     cell::Cell,
-    ffi::c_long,
     mem, ptr,
     sync::{
         Mutex, MutexGuard,
@@ -54,10 +53,9 @@ pub(crate) enum Wait {
     Thread(pthread_t),
 }
 
-/// A thread sleeps on this while it is 0. The thread that has chosen it writes `GO`, or its own id if it is about to end.
+/// A thread sleeps on this while it is 0. The thread that has chosen it writes 1.
 #[derive(Default)]
 pub(crate) struct Signal(AtomicI32);
-const GO: i32 = -1;
 
 struct SimThread {
     /// Counts the threads in the order of their starts.
@@ -154,7 +152,7 @@ pub(crate) fn wait(wait: Wait, deadline: Option<Duration>) -> bool {
     let next = scheduler.choose();
     drop(scheduler);
     if !ptr::eq(next, own) {
-        next.give(GO);
+        next.give();
         own.await_choice();
     }
     !lock().find(own).has_timed_out
@@ -236,30 +234,15 @@ impl Scheduler {
 }
 
 impl Signal {
-    fn give(&self, value: i32) {
-        self.0.store(value, Ordering::Release);
+    fn give(&self) {
+        self.0.store(1, Ordering::Release);
         calls::real_futex(&self.0, libc::FUTEX_WAKE, 1);
     }
 
     fn await_choice(&self) {
-        let value = loop {
-            match self.0.swap(0, Ordering::Acquire) {
-                0 => calls::real_futex(&self.0, libc::FUTEX_WAIT, 0),
-                value => break value,
-            }
-        };
-        // An ending thread frees its stack and its heap, which decides the addresses of later threads.
-        while value != GO && exists(value) {
-            // SAFETY: the call has no arguments.
-            unsafe { libc::syscall(libc::SYS_sched_yield) };
+        while self.0.swap(0, Ordering::Acquire) == 0 {
+            calls::real_futex(&self.0, libc::FUTEX_WAIT, 0);
         }
-    }
-}
-
-fn exists(thread: i32) -> bool {
-    // SAFETY: the call takes no pointers, and signal 0 only tests whether the thread exists.
-    unsafe {
-        libc::syscall(libc::SYS_tgkill, c_long::from(libc::getpid()), c_long::from(thread), 0_usize) == 0
     }
 }
 
@@ -279,8 +262,7 @@ impl Drop for Ending {
         }
         let next = scheduler.choose();
         drop(scheduler);
-        // SAFETY: the call has no arguments.
-        next.give(unsafe { libc::gettid() });
+        next.give();
     }
 }
 
