@@ -11,15 +11,10 @@ use ottla_client::{
     admin::{NewTopic, TopicListing},
     block_on,
 };
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{TestBroker, refusing_address};
 
 fn client(addresses: &[SocketAddr]) -> Kafka {
     Kafka::builder(addresses.iter().map(SocketAddr::to_string)).build().unwrap()
-}
-
-/// An address without a listener.
-fn refused() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
 #[test]
@@ -70,14 +65,17 @@ fn one_reachable_bootstrap_address_is_enough() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let broker = TestBroker::start(&[]);
     for _ in 0..5 {
-        let seeds = [silent.local_addr().unwrap(), refused(), broker.address()];
+        let seeds = [silent.local_addr().unwrap(), refusing_address(), broker.address()];
         block_on(client(&seeds).admin().describe_cluster()).unwrap();
     }
 }
 
 #[test]
 fn connecting_times_out_if_no_broker_responds() {
-    let kafka = Kafka::builder([refused().to_string()]).call_timeout(Duration::from_secs(1)).build().unwrap();
+    let kafka = Kafka::builder([refusing_address().to_string()])
+        .call_timeout(Duration::from_secs(1))
+        .build()
+        .unwrap();
     let error = block_on(kafka.connect()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout);
     let cause = std::error::Error::source(&error).unwrap().to_string();

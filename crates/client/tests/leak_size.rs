@@ -13,6 +13,7 @@ use std::{
 };
 
 use ottla_client::{Kafka, Record};
+use ottla_testing_internal::refusing_address;
 
 /// After this many clients, memory may grow by at most [`GROWTH_MAX_KIB`].
 const FIRST: usize = 1000;
@@ -46,7 +47,7 @@ fn settle(before: (usize, usize)) {
 fn clients_that_never_reached_a_broker_leak_nothing() {
     let clients: usize = env::var("OTTLA_CLIENTS").map_or(1500, |clients| clients.parse().unwrap());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let refused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let refused = refusing_address();
     let addresses = [silent.local_addr().unwrap().to_string(), refused.to_string()];
     let make = |number: usize| {
         let kafka = Kafka::builder([&*addresses[number / 2 % 2]]).build().unwrap();

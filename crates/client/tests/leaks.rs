@@ -4,7 +4,7 @@ use std::{fs, net::TcpListener, thread, time::Duration};
 
 use ottla_client::{Kafka, block_on};
 use ottla_testing::{Broker, Proxy};
-use ottla_testing_internal::eventually;
+use ottla_testing_internal::{eventually, refusing_address};
 
 /// The number of clients per state.
 const CLIENTS: usize = 100;
@@ -18,7 +18,7 @@ fn dropped_clients_leak_nothing() {
     let broker = Broker::start();
     let proxy = Proxy::to(broker.address(1));
     proxy.swallow(true);
-    let refused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let refused = refusing_address();
     let one_of_each = || {
         // States: unused, connected, refused, and connecting to a silent peer.
         drop(Kafka::builder([refused.to_string()]).build().unwrap());
@@ -54,7 +54,7 @@ fn dropped_clients_leak_nothing() {
 async fn a_cancelled_connect_leaves_no_task_behind() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent_address = silent.local_addr().unwrap();
-    let refused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let refused = refusing_address();
     let alive = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     for address in [refused, silent_address] {
         let hour = Duration::from_secs(3600);

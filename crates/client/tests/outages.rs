@@ -9,7 +9,7 @@ use ottla_client::{
     config::Dialer,
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, NewRecord};
-use ottla_testing_internal::eventually;
+use ottla_testing_internal::{eventually, refusing_address};
 use tokio::net::TcpStream;
 
 const NODES: i32 = 3;
@@ -231,8 +231,7 @@ fn temporary_errors_of_the_controller_are_retried() {
 
 #[test]
 fn an_error_names_its_cause_once() {
-    // The port has no listener any more.
-    let refused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let refused = refusing_address().to_string();
     let kafka = Kafka::builder([refused.clone()]).call_timeout(Duration::from_secs(1)).build().unwrap();
     let text = block_on(kafka.connect()).unwrap_err().to_string();
     assert_eq!((text.matches(&refused).count(), text.matches("refused").count()), (1, 1), "{text}");

@@ -15,7 +15,7 @@ use ottla_client::{
     producer::{Delivery, Producer, ProducerBuilder, Record, partitioner::Partitioning},
 };
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion};
-use ottla_testing_internal::time_limit;
+use ottla_testing_internal::{refusing_address, time_limit};
 use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -477,7 +477,7 @@ fn reported_outcomes_match_the_log_during_random_faults() {
 
 #[test]
 fn the_error_says_that_no_broker_responds() {
-    let refused = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let refused = refusing_address();
     let kafka = Kafka::builder([refused.to_string()]).build().unwrap();
     let producer = kafka.producer().max_wait(Duration::from_millis(2500)).build().unwrap();
     let error = block_on(producer.send(to(0, "lost"))).unwrap_err();

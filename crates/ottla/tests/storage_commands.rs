@@ -11,6 +11,8 @@ use ottla_client::{Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
 use ottla_testing_internal::TestBroker;
 use tempfile::TempDir;
 
+use crate::serve::process::binary;
+
 /// A copy of the reference data directory.
 fn data() -> TempDir {
     fn copy(from: &Path, to: &Path) {
@@ -34,7 +36,7 @@ fn data() -> TempDir {
 }
 
 fn ottla(arguments: &[&str], dir: &Path) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_ottla")).args(arguments).arg(dir).output().unwrap()
+    binary().args(arguments).arg(dir).output().unwrap()
 }
 
 fn serve(dir: &Path) -> Output {
@@ -255,7 +257,7 @@ fn a_backup_and_a_restore_succeed_if_nobody_reads_their_output() {
     let [backup, restored] = ["backup", "restored"].map(|name| copies.path().join(name));
     for (command, data) in [("backup", source.path()), ("restore", &restored)] {
         let (_, closed) = std::io::pipe().unwrap();
-        let mut ottla = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut ottla = binary();
         ottla.args(["storage", command]).arg(&backup).arg("--data").arg(data);
         expect(&ottla.stdout(closed).output().unwrap(), 0, &[]);
     }

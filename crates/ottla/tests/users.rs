@@ -15,9 +15,11 @@ use ottla_storage::{SecurityStore, UserRow};
 use ottla_storage_tools::IdleState;
 use ottla_testing_internal::{TestBroker, TestClient};
 
+use crate::serve::process::binary;
+
 /// Runs `ottla user` with this standard input. Returns the exit code and everything that it printed.
 fn user(arguments: &[&str], data: &Path, input: &[u8]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = binary();
     command.arg("user").args(arguments).arg("--data").arg(data);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();

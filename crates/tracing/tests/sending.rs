@@ -163,7 +163,8 @@ fn a_missing_topic_is_reported_once_and_used_when_it_appears() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("fallback.log");
     let cluster = Cluster::builder().auto_create_topics(true).start();
-    let builder = sink(&cluster).property("max.block.ms", "100");
+    // The first attempt must last until the broker has answered. Otherwise the sink reports an outage instead.
+    let builder = sink(&cluster).property("max.block.ms", "2000");
     let (sink, guard) = builder.fallback(Fallback::file(&path)).build().unwrap();
     let mut writer = sink.writer(Level::INFO);
     for number in 0..500 {
@@ -171,7 +172,7 @@ fn a_missing_topic_is_reported_once_and_used_when_it_appears() {
     }
     assert!(eventually(|| support::text(&path).contains("does not exist")), "the missing topic is reported");
     // Further attempts cause no more messages.
-    assert!(sink.flush(Duration::from_millis(1500)).is_err());
+    assert!(sink.flush(Duration::from_secs(5)).is_err());
     let said = support::text(&path);
     assert_eq!(said.lines().count(), 1, "{said}");
     assert!(said.contains("the topic logs does not exist"), "{said}");

@@ -182,6 +182,7 @@ impl TestBroker {
 
     /// The same for a storage that may fail. This function is not generic, so the tests' programs do not compile it again.
     pub fn try_over(storage: Box<dyn Storage>, setup: &Setup<'_>) -> Result<Self, ottla_server::Error> {
+        crate::raise_file_limit();
         let parts = Parts {
             storage: Some(storage),
             listeners: Some(setup.listeners()),

@@ -11,6 +11,7 @@
 //! - [`SimBucket`] is a bucket in memory, with faults.
 //! - [`FailingDisk`] fails at a chosen operation.
 //! - [`Process`] is a child process that ends with its test.
+//! - [`scratch_dir`] is a directory with quick syncs, and [`refusing_address`] a port without a server.
 //! - [`servers`] starts Postgres and an S3 server.
 //! - [`eventually`] and [`within`] wait for a condition, and [`await_sealing`] for unsorted records.
 //! - [`time_limit`] checks a promise of speed only on an idle machine.
@@ -22,6 +23,7 @@ mod client;
 mod conditions;
 #[cfg(feature = "broker")]
 mod failing_disk;
+mod host;
 pub mod mqtt;
 #[cfg(feature = "broker")]
 mod power_cut;
@@ -44,6 +46,7 @@ mod times;
 mod tls;
 
 pub use client::{Sent, TestClient, request_frame};
+pub use host::{raise_file_limit, refusing_address, scratch_dir};
 pub use process::{Process, Signal, listening_addresses};
 pub use times::{PATIENCE, checks_times, eventually, time_limit, within};
 

@@ -17,7 +17,9 @@ use ottla_storage_local::{Environment, LocalStorage, Options, STATE_FILE, StateD
 use rusqlite::Connection;
 use tempfile::TempDir;
 
-use crate::{Forgets, Image, Op, PowerCut, Recording, Setup, SimDisk, TestBroker, broker::fresh_random};
+use crate::{
+    Forgets, Image, Op, PowerCut, Recording, Setup, SimDisk, TestBroker, broker::fresh_random, scratch_dir,
+};
 
 const STATE_WAL_FILE: &str = "state.db-wal";
 /// The sizes of the headers in SQLite's -wal file, in bytes.
@@ -52,12 +54,7 @@ pub struct SimMachine {
 impl SimMachine {
     /// Starts a broker on `image`. The recording includes its recovery.
     pub fn start(image: MachineImage, options: &Options, setup: &Setup<'_>) -> Self {
-        // Simulations with the same seed draw the same random names. A collision would change the run.
-        let prefix = format!(".ottla-{:010}-", std::process::id());
-        // Real syncs would only cost time, so prefer a file system in memory.
-        let dir = TempDir::with_prefix_in(&prefix, "/dev/shm")
-            .or_else(|_| TempDir::with_prefix(&prefix))
-            .expect("a directory");
+        let dir = scratch_dir();
         let root = dir.path();
         let disk = SimDisk::recording_on(image.install(root).expect("the directory is writable"));
         // The reserve is tens of megabytes of zeros that nobody reads.

@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn callers_keep_their_own_deadlines_if_connections_are_refused() {
-        let refused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let refused = ottla_testing_internal::refusing_address();
         check_that_callers_keep_their_own_deadlines(refused);
     }
 }

@@ -274,7 +274,7 @@ async fn a_dead_broker_causes_few_metadata_requests() {
     let port = listener.local_addr().unwrap().port();
     let builder = Kafka::builder([format!("127.0.0.1:{port}")]).call_timeout(Duration::from_secs(1));
     let kafka = builder.on_current_runtime().build().unwrap();
-    let refused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
+    let refused = ottla_testing_internal::refusing_address().port();
     let broker = |node_id, port: u16| MetadataResponseBroker {
         node_id,
         host: "127.0.0.1".into(),

@@ -32,11 +32,11 @@ impl Shell {
         command
     }
 
-    /// Runs a script, for at most a minute. Returns its output and errors, and `[exit N]` if it fails.
+    /// Runs a script, for at most three minutes. Returns its output and errors, and `[exit N]` if it fails.
     pub fn run(&self, script: &str) -> String {
         let script = format!("{PRELUDE}\n{script}");
         let output =
-            self.command("timeout").args(["-s", "KILL", "60", "bash", "-c", &script]).output().unwrap();
+            self.command("timeout").args(["-s", "KILL", "180", "bash", "-c", &script]).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() {
             text

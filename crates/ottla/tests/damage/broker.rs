@@ -11,15 +11,9 @@ use ottla_records::TimestampMs;
 use ottla_server::{Builder, Server};
 use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError, SystemClock, SystemRandom};
 use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk, Sorting};
-use tempfile::TempDir;
 
 /// A batch of this size bypasses the WAL.
 pub const BYPASS_BYTES: usize = 2000;
-
-/// Syncs would only cost time, so this prefers a file system in memory.
-pub fn scratch_dir() -> TempDir {
-    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
-}
 
 /// With these options, small batches stay in the WAL until compaction asks for a checkpoint.
 pub fn options() -> Options {

@@ -23,6 +23,7 @@ use ottla_storage_local::Options;
 use ottla_testing_internal::{
     TestClient, eventually,
     mqtt::client::{Client, Hello, Message},
+    scratch_dir,
 };
 
 use super::{
@@ -87,7 +88,7 @@ pub struct History(Vec<Snapshot>);
 impl History {
     /// Also returns what the broker served at the moment of the kill. With `seals`, only the first run sorts all its records.
     pub fn build(seals: bool) -> (Self, Served) {
-        let (dir, mut snapshots, mut served) = (broker::scratch_dir(), Vec::new(), None);
+        let (dir, mut snapshots, mut served) = (scratch_dir(), Vec::new(), None);
         let (dir, began, mut counts) = (dir.path(), SystemClock::new().wall(), SortedMap::new());
         for (number, script) in SCRIPTS.into_iter().enumerate() {
             let (is_last, mut options) = (number == SCRIPTS.len() - 1, broker::options());

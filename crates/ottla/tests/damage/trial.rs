@@ -12,7 +12,7 @@ use ottla_storage_tools::{
     inspect::{self, Impact, Problem},
     repair::Repair,
 };
-use ottla_testing_internal::eventually;
+use ottla_testing_internal::{eventually, scratch_dir};
 
 use super::{
     Verdict, broker,
@@ -34,7 +34,7 @@ pub struct Intact {
 
 impl Intact {
     pub fn new(files: &Snapshot) -> Self {
-        let scratch = broker::scratch_dir();
+        let scratch = scratch_dir();
         let dir = &scratch.path().join("data");
         files.write(dir);
         assert_eq!(check(dir), Ok(vec![]));
@@ -60,7 +60,7 @@ pub struct Trial<'a> {
 impl Trial<'_> {
     /// Returns whether the damage needed a repair.
     pub fn run(&self) -> Verdict<bool> {
-        let scratch = broker::scratch_dir();
+        let scratch = scratch_dir();
         let dir = &scratch.path().join("data");
         self.damaged.write(dir);
         let complaint = self.start(dir).map_err(|what| format!("before a repair: {what}"))?;

@@ -4,7 +4,7 @@ use std::{
     fs,
     io::{Read, Write},
     net::{TcpListener, TcpStream},
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 use rustix::process::Signal;
@@ -15,7 +15,7 @@ use ureq::{
 };
 
 use super::web::Web;
-use crate::serve::process::{Ottla, command, dir};
+use crate::serve::process::{Ottla, binary, command, dir};
 
 const BROKER: &str = "/api/v1/broker";
 
@@ -156,7 +156,7 @@ fn with_authentication_everything_but_health_and_files_needs_a_user() {
     let cookie = signed_in.headers()["set-cookie"].to_str().unwrap();
     assert!(cookie.starts_with("__Secure-ottla-") && cookie.ends_with("; Secure"), "{cookie}");
 
-    let deleted = Command::new(env!("CARGO_BIN_EXE_ottla"))
+    let deleted = binary()
         .current_dir(&web.dir)
         .args(["user", "remove", "admin", "--yes", "-b", &web.broker.addresses[0].to_string()])
         .output()

@@ -2,17 +2,15 @@
 
 #![cfg(target_os = "linux")]
 
-use std::process::Command;
-
 use ottla_protocol::messages::{api_versions::ApiVersionsRequest, heartbeat::HeartbeatRequest};
 use ottla_records::BatchBuilder;
-use ottla_testing_internal::eventually;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use ottla_testing_internal::{eventually, raise_file_limit};
 
 use super::{
     traffic::{create, produce, scrape},
     web::Web,
 };
+use crate::serve::process::binary;
 
 /// Checks that the uses add up to about the resident memory.
 #[track_caller]
@@ -24,10 +22,8 @@ fn check_accounted(web: &Web) {
 
 #[test]
 fn an_idle_connection_takes_at_most_8_kib() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     // With a low open-file limit, the broker gives less than half of it to connections.
-    let count = maximum.map_or(8000, |files| (files as usize * 7 / 16 - 150).min(8000));
+    let count = raise_file_limit().map_or(8000, |files| (files as usize * 7 / 16 - 150).min(8000));
     let web = Web::start(&[]);
     let connect = || {
         let mut client = web.broker.client();
@@ -70,10 +66,7 @@ fn the_report_accounts_for_partitions_records_and_requests() {
     check_accounted(&web);
 
     let address = web.url.replace("http://", "http.listen=");
-    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
-        .args(["debug", "memory", "--set", &address])
-        .output()
-        .unwrap();
+    let output = binary().args(["debug", "memory", "--set", &address]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     for expected in
         ["requests          48.0 MiB    92.0 MiB", &format!("MiB  {}", slow.local_address()), "MiB  wide"]

@@ -1,7 +1,5 @@
 //! The outcomes of jobs in the API and the metrics, and what doctor makes of them.
 
-use std::process::Command;
-
 use ottla_testing_internal::{Signal, eventually};
 use serde_json::json;
 
@@ -10,6 +8,7 @@ use super::{
     traffic::{cases, scrape},
     web::Web,
 };
+use crate::serve::process::binary;
 
 #[test]
 fn a_queue_fails_until_a_job_succeeds_and_each_outcome_counts() {
@@ -66,6 +65,6 @@ fn jobs_that_the_end_of_a_log_has_lost_count_once_and_restarts_keep_the_conditio
 
 fn doctor(web: &Web) -> String {
     let line = format!("doctor --max-lag 5 -o plain -b {}", web.broker.addresses[0]);
-    let output = Command::new(env!("CARGO_BIN_EXE_ottla")).args(line.split(' ')).output().unwrap();
+    let output = binary().args(line.split(' ')).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }

@@ -1,6 +1,6 @@
 //! Queues in the API, the metrics and the findings, and in the commands for a broker's files.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
 use ottla_lean::LeanSort;
 use ottla_protocol::{
@@ -19,7 +19,7 @@ use super::{
     traffic::{cases, scrape},
     web::Web,
 };
-use crate::serve::process::dir;
+use crate::serve::process::{binary, dir};
 
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
@@ -114,8 +114,7 @@ fn heartbeat(member_epoch: i32) -> ShareGroupHeartbeatRequest {
 
 /// Runs a command that must succeed, and returns its output.
 fn run(dir: &Path, line: &str) -> String {
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_ottla")).current_dir(dir).args(line.split(' ')).output().unwrap();
+    let output = binary().current_dir(dir).args(line.split(' ')).output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
@@ -383,11 +382,7 @@ fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
     // Changes the header of a waiting record, and keeps the checksum of its page right.
     let sql = "UPDATE forwards SET batch = unhex(replace(hex(batch), hex('__dlq.errors.group'), hex('-_dlq.errors.group')))";
     ottla_storage_local::formats::state::edit(&home.path().join("ottla-data/state.db"), sql).unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
-        .current_dir(&home)
-        .args(["storage", "check", "ottla-data"])
-        .output()
-        .unwrap();
+    let output = binary().current_dir(&home).args(["storage", "check", "ottla-data"]).output().unwrap();
     assert!(
         String::from_utf8_lossy(&output.stdout).contains("table forwards has 1 damaged batches"),
         "{output:?}"
@@ -424,9 +419,7 @@ fn the_doctor_and_the_findings_name_a_stalled_group_and_the_limit_of_waiting_rec
     let findings = web.get("/api/v1/findings").to_string();
     assert!(findings.contains("stalled_queue") && findings.contains("waiting_limit"), "{findings}");
     let doctor = ["doctor", "--max-lag", "1", "-o", "plain", "-b", &web.broker.addresses[0].to_string()];
-    let report =
-        String::from_utf8(Command::new(env!("CARGO_BIN_EXE_ottla")).args(doctor).output().unwrap().stdout)
-            .unwrap();
+    let report = String::from_utf8(binary().args(doctor).output().unwrap().stdout).unwrap();
     let found =
         ["queue-stalled\tq\tstalled partitions: 1", "queue-space\tbroker 0", "queue-memory", "\tbacklog\t"]
             .map(|it| report.matches(it).count());

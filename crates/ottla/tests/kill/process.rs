@@ -11,7 +11,7 @@ use std::{
 
 use ottla_testing_internal::{Process, Signal};
 
-use crate::serve::process::{Ottla, http_address};
+use crate::serve::process::{Ottla, binary, http_address};
 
 pub struct Broker {
     ottla: Ottla,
@@ -50,7 +50,7 @@ impl Broker {
 }
 
 fn command(data: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = binary();
     command.args(["serve", "--listen", "127.0.0.1:0", "--memory", "64MiB", "--set", "wal.max=32MiB"]);
     // Each way of writing must survive a kill, and recover what the others have left.
     static STARTS: AtomicUsize = AtomicUsize::new(0);

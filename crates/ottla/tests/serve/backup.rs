@@ -1,17 +1,17 @@
 //! `ottla storage backup` beside a running broker, and a broker that starts from the copy.
 
-use std::{fs, process::Command, thread};
+use std::{fs, thread};
 
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
 use ottla_lean::LeanSort;
 use ottla_testing_internal::eventually;
 use rustix::process::Signal;
 
-use super::process::{Ottla, dir, limited};
+use super::process::{Ottla, binary, dir, limited};
 
 /// Runs the command with the broker's working directory. Returns its exit code and output.
 fn back_up(dir: &std::path::Path, args: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = binary();
     let output = command.args(["storage", "backup"]).args(args).current_dir(dir).output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     (output.status.code(), String::from_utf8(text).unwrap())

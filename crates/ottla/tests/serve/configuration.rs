@@ -39,7 +39,9 @@ fn setting(client: &mut TestClient, topic: &str, name: &str) -> String {
 
 fn warnings(dir: &Path) -> Vec<String> {
     let log = fs::read_to_string(dir.join("log")).unwrap();
-    let warnings = log.lines().filter_map(|line| line.split_once(" WARN ")?.1.split_once(": "));
+    // The disk of the machine may be almost full.
+    let lines = log.lines().filter(|line| !line.contains("disk-almost-full"));
+    let warnings = lines.filter_map(|line| line.split_once(" WARN ")?.1.split_once(": "));
     warnings.map(|(_, text)| text.to_owned()).collect()
 }
 

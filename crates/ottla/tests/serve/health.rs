@@ -1,11 +1,11 @@
 //! `ottla health`. `packaging/image/check` runs it inside the images.
 
-use std::{fs, net::TcpListener, process::Command};
+use std::{fs, net::TcpListener};
 
-use super::process::{Ottla, dir};
+use super::process::{Ottla, binary, dir};
 
 fn check(listen: &str, code: i32, expected: &str) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = binary();
     let output = command.arg("health").env("OTTLA_SET_LISTEN", listen).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.code() == Some(code) && text.contains(expected), "{listen}: {text}");

@@ -11,8 +11,8 @@ use std::{
 };
 
 use ottla_protocol::{ErrorCode, messages::metadata::MetadataRequest};
-use ottla_testing_internal::Authority;
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use ottla_testing_internal::{Authority, raise_file_limit};
+use rustix::process::Signal;
 
 use super::{
     process::{Ottla, dir},
@@ -45,8 +45,7 @@ fn hostile_bytes(number: u32, half: usize) -> Vec<u8> {
 #[test]
 #[ignore = "needs 16384 open files: run .ci/check-ignored"]
 fn hostile_connections_cost_little_memory_and_few_log_lines() {
-    let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    raise_file_limit();
     let (dir, authority) = (dir(), Authority::new());
     fs::write(dir.path().join("broker.pem"), authority.sign("broker")).unwrap();
     fs::write(dir.path().join("server.properties"), SETTINGS).unwrap();

@@ -107,9 +107,7 @@ fn kills_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
 #[test]
 #[cfg(target_os = "linux")]
 fn an_idle_client_takes_at_most_4_kib() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let maximum = ottla_testing_internal::raise_file_limit();
     let count = maximum.map_or(5000, |files| (files as usize * 7 / 16 - 150).min(5000));
     let dir = dir();
     let broker = Ottla::start(dir.path(), &MQTT);

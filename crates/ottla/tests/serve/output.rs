@@ -3,7 +3,7 @@
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
     os::{fd::OwnedFd, unix::net::UnixStream},
-    process::{Command, Stdio},
+    process::Stdio,
     thread,
 };
 
@@ -18,7 +18,7 @@ use super::{
     check_produced,
     client::{Client, Hello},
     create, mqtt,
-    process::{Ottla, command, dir},
+    process::{Ottla, binary, command, dir},
     service::{Manager, has_condition},
 };
 use crate::{cli::shell::Shell, http::web::Web};
@@ -130,7 +130,7 @@ fn the_audit_log_has_no_refused_cancellation() {
             web.call("DELETE", &format!("/api/v1/topics/{name}/scheduled"), &json!({"all": true}));
         assert_eq!(status, if is_protected { 409 } else { 200 });
         let line = format!("queue cancel {name} --all --yes -b {}", web.broker.addresses[0]);
-        let output = Command::new(env!("CARGO_BIN_EXE_ottla")).args(line.split(' ')).output().unwrap();
+        let output = binary().args(line.split(' ')).output().unwrap();
         assert_eq!(output.status.success(), !is_protected, "{output:?}");
     }
     let lines = audit_lines(&web, reader, "cancelled");

@@ -1,6 +1,7 @@
 //! The broker as a process. It is killed when a test ends.
 
 use std::{
+    env,
     fs::{self, File},
     net::SocketAddr,
     path::Path,
@@ -15,18 +16,30 @@ use tempfile::TempDir;
 /// The maximum duration of a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
+/// The binary, without the settings, profiles and credentials in the variables of the person who runs the tests.
+pub fn binary() -> Command {
+    isolated(env!("CARGO_BIN_EXE_ottla"))
+}
+
+fn isolated(program: &str) -> Command {
+    let kept = ["PATH", "TMPDIR", "RUST_BACKTRACE", "OTTLA_PORTABLE_IO", "OTTLA_TEST_SORTING"];
+    let mut command = Command::new(program);
+    command.env_clear().envs(kept.into_iter().filter_map(|name| Some((name, env::var_os(name)?))));
+    command
+}
+
 pub fn command(dir: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = binary();
     let log = File::options().create(true).append(true).open(dir.join("log")).unwrap();
-    command.arg("serve").args(args).current_dir(dir).stdin(Stdio::null()).stderr(log).env_remove("OTTLA_LOG");
+    command.arg("serve").args(args).current_dir(dir).stdin(Stdio::null()).stderr(log);
     command
 }
 
 /// The binary in a shell that first runs `limits`, such as `ulimit -n 64`.
 pub fn limited(dir: &Path, limits: &str) -> Command {
-    let mut shell = Command::new("sh");
+    let mut shell = isolated("sh");
     shell.args(["-c", &format!("{limits}; exec \"$@\""), "sh", env!("CARGO_BIN_EXE_ottla")]);
-    shell.current_dir(dir).stdin(Stdio::null()).env_remove("OTTLA_LOG");
+    shell.current_dir(dir).stdin(Stdio::null());
     shell
 }
 

@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::Write,
-    process::{Command, Stdio},
+    process::Stdio,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -21,7 +21,7 @@ use rustix::process::Signal;
 
 use super::{
     check_refused,
-    process::{Ottla, command, dir},
+    process::{Ottla, binary, command, dir},
 };
 
 const LISTEN: &[&str] = &["--listen", "CLIENTS://127.0.0.1:0"];
@@ -37,7 +37,7 @@ ssl.client.auth=required
 ";
 
 fn add_user(data: &std::path::Path, name: &str, password: &str) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = binary();
     command.args(["user", "add", name, "--data"]).arg(data).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut process = command.spawn().unwrap();
     process.stdin.take().unwrap().write_all(password.as_bytes()).unwrap();

@@ -687,7 +687,9 @@ fn values_may_have_units_arrays_and_a_tilde() {
         cleanup.policy = ["compact", "delete"]
     "#;
     let config = load_file(file, |args| args.set = vec!["wal.max=1G".into()]).unwrap();
-    let (settings, home) = (&config.settings, env::home_dir().unwrap());
+    let settings = &config.settings;
+    // For a user without a home directory, the paths stay as they are.
+    let home = env::home_dir().unwrap_or_else(|| "~".into());
     let given = |name| settings.given(name).unwrap().to_string();
     assert_eq!(config.data, home.join("data"));
     assert_eq!(Path::new(&given("ssl.keystore.location")), home.join("broker.pem"));

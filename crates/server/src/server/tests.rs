@@ -115,7 +115,7 @@ fn a_server_starts_within_50_ms() {
 fn a_hundred_rounds_leave_nothing_behind() {
     in_own_process(|| {
         let round = || {
-            let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+            let dir = ottla_testing_internal::scratch_dir();
             let builder = || Server::builder().data(dir.path()).mqtt("127.0.0.1:0").http("127.0.0.1:0");
             let server = builder().start_blocking().unwrap();
             builder().start_blocking().unwrap_err();

@@ -1,9 +1,10 @@
 //! Helpers for the tests of a sink.
 #![allow(dead_code, reason = "not each test uses all of it")]
 
-use std::{fs, net::TcpListener, path::Path, thread, time::Duration};
+use std::{fs, path::Path, thread, time::Duration};
 
 use ottla_testing::{Cluster, Record};
+use ottla_testing_internal::refusing_address;
 use ottla_tracing::{Builder, Sink};
 
 /// Longer than any test step takes.
@@ -22,8 +23,7 @@ pub fn sink(cluster: &Cluster) -> Builder {
 
 /// A sink whose broker does not exist.
 pub fn nowhere() -> Builder {
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    Sink::builder([address.to_string()], TOPIC)
+    Sink::builder([refusing_address().to_string()], TOPIC)
 }
 
 /// The values of the records.

@@ -1,18 +1,18 @@
 //! Users have the permissions of Kafka's requests.
 
-use std::{
-    fs::{self, File},
-    process::Command,
-};
+use std::fs::{self, File};
 
 use super::*;
-use crate::{cli::shell::Shell, serve::process::dir};
+use crate::{
+    cli::shell::Shell,
+    serve::process::{binary, dir},
+};
 
 /// Runs a command as a super user.
 fn run(web: &Web, line: &str) {
     let password = web.dir.path().join("password");
     fs::write(&password, "secret\n").unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+    let output = binary()
         .current_dir(&web.dir)
         .args(line.split(' '))
         .args(["-b", &web.broker.addresses[0].to_string()])

@@ -62,7 +62,9 @@ fn a_running_group_comes_before_stopped_ones_and_the_rest_is_counted() {
         Vec::from_iter(lagging.filter(|it| it.starts_with("Group"))),
         expected.map(|(id, lag)| format!("Group {id:?} is {lag} records behind"))
     );
-    assert_eq!(findings["items"][0]["kind"], "live_lag");
+    // The disk of the machine may be almost full.
+    let mut kinds = findings["items"].as_array().unwrap().iter().filter_map(|it| it["kind"].as_str());
+    assert_eq!(kinds.find(|it| it.ends_with("_lag")), Some("live_lag"));
     assert_eq!(
         findings["folds"],
         json!({ "stopped_lag": { "title": "17 stopped groups are behind", "more": 12 } })

@@ -14,6 +14,7 @@ use ottla_storage::{
 };
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_storage_tools::{inspect, offline::StoredData};
+use ottla_testing_internal::scratch_dir;
 use ottla_transfer::{Job, Summary, TransferError, import};
 use tempfile::TempDir;
 
@@ -36,8 +37,7 @@ pub struct Seen {
 
 impl Ottla {
     pub fn new() -> Self {
-        // Syncs take no time in memory.
-        let root = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
+        let root = scratch_dir();
         Self { data: root.path().join("data"), root }
     }
 
