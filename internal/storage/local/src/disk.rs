@@ -383,8 +383,16 @@ mod tests {
         file.start_writeback(0, 10_003).unwrap();
         file.wait_writeback(0, 10_003).unwrap();
         file.sync().unwrap();
-        assert_eq!(disk.sync_fs(dir.path()).unwrap(), system().direct_flag().is_some());
+        disk.sync_fs(dir.path()).unwrap();
         assert_eq!(disk.file_len(&path).unwrap(), 10_003);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn only_a_known_file_system_is_synced_as_a_whole() {
+        let syncs = |path: &str| RealDisk::new(false).sync_fs(Path::new(path)).unwrap();
+        assert_eq!(syncs("/dev/shm"), system().direct_flag().is_some());
+        assert!(!syncs("/proc"));
     }
 
     /// There are more requests than the system takes at a time.

@@ -21,7 +21,7 @@ use rustix::{
 };
 use tempfile::TempDir;
 
-use crate::harness::{Store, batch, is_portable};
+use crate::harness::{Store, batch, reads_without_waiting};
 
 const BATCHES: usize = 20;
 /// The length of each batch. Each has one record.
@@ -99,7 +99,8 @@ pub fn evict(path: &Path, at: usize, len: usize) {
 
 #[tokio::test]
 async fn cached_ranges_need_no_reader_thread() {
-    let (hot, can_tell) = (Hot::new().await, !is_portable());
+    let hot = Hot::new().await;
+    let can_tell = reads_without_waiting(&hot.path);
     for (batches, is_file) in [(1, false), (BATCHES, true)] {
         let read = hot.log.read_now(ReadRequest::new(Offset(0), batches * LEN)).unwrap();
         assert_eq!(read.map(|it| matches!(it.pieces[..], [ReadPiece::File(_)])), can_tell.then_some(is_file));

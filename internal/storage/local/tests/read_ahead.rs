@@ -11,7 +11,7 @@ use ottla_storage::{Log, LogSettings, ReadError, ReadPiece, ReadRequest};
 use ottla_storage_local::LocalLog;
 use ottla_testing_internal::{PATIENCE, within};
 
-use crate::harness::{Store, batch};
+use crate::harness::{Store, batch, reads_without_waiting};
 
 /// Creates a log with `batches` batches of a little more than `size` bytes in a segment, and restarts the
 /// store.
@@ -45,11 +45,10 @@ fn from(offset: i64, max_bytes: usize) -> ReadRequest {
     ReadRequest::new(Offset(offset), max_bytes)
 }
 
-/// Whether the read returns a file range at once. The portable calls cannot see the page cache, so they leave every
-/// read to a reader thread.
-fn is_there(log: &Arc<LocalLog>, request: ReadRequest) -> bool {
+/// Whether the read returns a file range at once, where the file system allows that.
+fn is_there(dir: &Path, log: &Arc<LocalLog>, request: ReadRequest) -> bool {
     let read = log.read_now(request).unwrap();
-    if crate::harness::is_portable() {
+    if !reads_without_waiting(&first_segment(dir)) {
         return read.is_none();
     }
     read.is_some_and(|read| matches!(read.pieces[..], [ReadPiece::File(_)]))
@@ -68,7 +67,7 @@ async fn what_follows_a_read_is_there_before_it_is_asked_for() {
         assert!(log.clone().read(from(0, two)).await.unwrap().bytes() > size);
         // From here on, only read-ahead checks batches.
         for offset in (2..26).step_by(2) {
-            assert!(within(PATIENCE, async || is_there(&log, from(offset, two))).await);
+            assert!(within(PATIENCE, async || is_there(&dir, &log, from(offset, two))).await);
         }
         store.close();
     }
@@ -82,7 +81,7 @@ async fn damage_ahead_is_told_to_who_reads_it() {
     bytes[350_000] ^= 1;
     fs::write(first_segment(dir.path()), bytes).unwrap();
     log.clone().read(from(0, 100_000)).await.unwrap();
-    assert!(within(PATIENCE, async || is_there(&log, from(1, 150_000))).await);
+    assert!(within(PATIENCE, async || is_there(dir.path(), &log, from(1, 150_000))).await);
     let damaged = log.clone().read(from(3, 100_000)).await;
     assert!(matches!(damaged, Err(ReadError::Damaged { offset: Offset(3), .. })), "{damaged:?}");
     assert!(log.clone().read(from(4, 100_000)).await.unwrap().bytes() > 90_000);

@@ -47,9 +47,22 @@ pub fn has_sealed(record: &Recording) -> bool {
     record.iter().any(|(_, path)| path.extension().is_some_and(|it| it == "directory"))
 }
 
-/// Whether the store does without the calls that only Linux has.
-pub fn is_portable() -> bool {
-    !cfg!(target_os = "linux") || std::env::var("OTTLA_PORTABLE_IO").is_ok_and(|it| it == "1")
+/// Whether the store can read the cached pages of this file without the risk of waiting. Otherwise it leaves reads to its reader
+/// threads, as with the portable calls, on a tmpfs, and on a container's overlay.
+#[cfg(target_os = "linux")]
+pub fn reads_without_waiting(path: &Path) -> bool {
+    use std::{env, fs::File, io::IoSliceMut};
+
+    use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+    let read =
+        preadv2(File::open(path).unwrap(), &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT);
+    matches!(read, Ok(_) | Err(Errno::AGAIN)) && env::var_os("OTTLA_PORTABLE_IO").is_none_or(|it| it != "1")
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn reads_without_waiting(_: &Path) -> bool {
+    false
 }
 
 /// Runs a test with simulated threads and time, so that it can call [`settle`].
