@@ -95,6 +95,9 @@ impl Server {
     }
 
     /// The engine, with its topics and settings.
+    ///
+    /// Its released methods keep working, but it is not meant to gain new ones. In new code, configure the server with
+    /// [`Builder`](crate::Builder), and use it through `ottla-client`.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.started.broker
     }

@@ -9,13 +9,15 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ottla_engine::{Broker, MQTT_STATE_TOPIC, ProduceError, coordinator::streams, queues::QueueError};
-use ottla_records::{TimestampMs, TopicId};
+use ottla_engine::{
+    Broker, MQTT_STATE_TOPIC, ProduceError, TopicRequest, coordinator::streams, queues::QueueError,
+};
+use ottla_records::{Offset, TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, Budget, FORWARDS_MAX, Forward, Lane, LaneSummary, OffsetKey, QueueChange, QueueStore,
-    ShareKey, ShareRow, StateStoreError,
+    ReadRequest, ShareKey, ShareRow, StateStoreError,
 };
-use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
 
 use super::Server;
 
@@ -36,6 +38,30 @@ async fn a_program_for_release_0_3_still_uses_the_broker() {
     assert_eq!(broker.lanes().await.unwrap().len(), 0);
     broker.delete(topic.id).await.unwrap();
     assert_eq!(broker.topics().partitions(), 0);
+}
+
+#[tokio::test]
+async fn a_topic_says_whether_it_can_be_trimmed() {
+    let server = start().await;
+    let check = async |name: &str, setting: &str, value: &str| {
+        let settings = vec![(setting.into(), Some(value.into()))];
+        let request = TopicRequest { name: name.into(), settings, ..Default::default() };
+        server.broker().create(request).await.unwrap().check_trimmable().map_err(|it| it.to_string())
+    };
+    assert_eq!(check("a", "cleanup.policy", "delete").await, Ok(()));
+    assert!(check("b", "cleanup.policy", "compact").await.unwrap_err().contains("includes delete"));
+    assert!(check("c", "deletion.protection.enable", "true").await.unwrap_err().contains("'c' is protected"));
+    let internal = server.broker().own_topic(MQTT_STATE_TOPIC, &[]).await.unwrap();
+    assert!(internal.check_trimmable().unwrap_err().to_string().contains("internal topic"));
+}
+
+/// `.ci/check-api` cannot see these methods, because rustdoc's JSON lacks `impl dyn Log`.
+#[tokio::test]
+async fn a_log_keeps_the_methods_of_its_trait_object() {
+    let server = start().await;
+    let log = server.broker().get_or_create_with("t", Some(1)).await.unwrap().partitions[0].clone();
+    assert!(log.read_now_or_later(ReadRequest::new(Offset::ZERO, 1)).await.unwrap().pieces.is_empty());
+    let _: Arc<MemoryLog> = log.downcast();
 }
 
 /// Implements and calls only the methods of release 0.3.

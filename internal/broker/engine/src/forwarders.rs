@@ -24,7 +24,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::{
     AddPartitionsError, AlterError, Broker, CreateError, DeleteError, LogDir, MemoryFor, Notices,
-    OwnTopicError, SecurityError, Topic, TopicBatch, TopicRequest, Topics, UserChange, WriteError,
+    OwnTopicError, SecurityError, Topic, TopicBatch, TopicRequest, Topics, TrimError, UserChange, WriteError,
     delivery::Obstacle,
     groups::Groups,
     operator::{MqttCall, OperatorCall, OperatorError},
@@ -347,6 +347,12 @@ pub enum ProduceError {
 }
 
 impl Topic {
+    /// It sees only the topic's own protection against deletion, and not that of its view.
+    #[deprecated = "use topics().check_trimmable"]
+    pub fn check_trimmable(&self) -> Result<(), TrimError> {
+        Topics::new([], Vec::new()).check_trimmable(self)
+    }
+
     #[deprecated = "use check_takes_records"]
     #[inline]
     pub fn check_writable(&self) -> Result<(), ProduceError> {
