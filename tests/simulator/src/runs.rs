@@ -3,6 +3,7 @@
 //! A seed needs a fresh process, because libraries keep counters that an earlier run would have changed.
 
 use std::{
+    cell::Cell,
     env,
     ops::Range,
     os::unix::process::CommandExt,
@@ -12,15 +13,24 @@ use std::{
     thread,
 };
 
+use ottla_sweep::sample_or_full;
+
 /// The first seed to try. Without `COUNT`, it is the only one.
 const FIRST: &str = "OTTLA_SEED";
 const COUNT: &str = "OTTLA_SEEDS";
 /// Set in the process of a run, to its seed.
 const RUN: &str = "OTTLA_OWN_PROCESS";
+/// Set in the process of a run, to the number of the call of [`simulate`] that has started it.
+const CALL: &str = "OTTLA_SIMULATE_CALL";
 /// glibc counts its arenas, and the freed blocks that a thread caches, as memory in use. That cache slowly grows to 240 KB.
 const EXACT_HEAP: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=0:glibc.malloc.arena_max=1");
 /// A thread that never calls the scheduler would stop a simulation for ever. So its process ends after this much CPU time.
 const CPU_SECONDS_MAX: u64 = 600;
+
+thread_local! {
+    /// How often the test on this thread has called [`simulate`].
+    static CALLS: Cell<u64> = const { Cell::new(0) };
+}
 
 /// The result of one run.
 #[derive(Debug, Eq, PartialEq)]
@@ -37,13 +47,19 @@ pub fn seeds(usual: u64) -> Range<u64> {
     first.unwrap_or(0)..first.unwrap_or(0) + count
 }
 
-/// Runs `body` in a simulation, once for each of the [`seeds`].
+/// Runs `body` in a simulation, once for each of the [`seeds`]. A full sweep has `full` seeds, and a sample has one.
 ///
-/// Call it once, as the only statement of a test.
+/// A test may call it once for each of its cases. It should do nothing else, because each run repeats the test up to its call.
 ///
 /// # Panics
 /// If any thread of a run panics, or if a run hangs. The message names the seed.
-pub fn simulate(usual: u64, body: impl Fn(u64) + Sync) {
+pub fn simulate(full: u64, body: impl Fn(u64) + Sync) {
+    CALLS.set(CALLS.get() + 1);
+    if number(CALL).is_some_and(|call| call != CALLS.get()) {
+        return;
+    }
+    // With one seed, the test is no sweep, and CI need not repeat it.
+    let usual = if full > 1 { sample_or_full(1, full) } else { full };
     for seed in seeds(usual) {
         report(seed, &run_seed(seed, &body));
     }
@@ -116,6 +132,7 @@ fn run_again(seed: u64, variables: &[(&str, &str)]) -> Outcome {
     let mut command = Command::new(env::current_exe().expect("a test has a program"));
     command.args(["--exact", &test_name(), "--include-ignored", "--nocapture", "--test-threads=2"]);
     command.env(RUN, format!("{seed:020}")).envs(variables.iter().copied()).stdin(Stdio::null());
+    command.env(CALL, CALLS.get().to_string());
     // SAFETY: between fork and exec, the closure only makes a system call.
     unsafe {
         command.pre_exec(|| {
@@ -176,6 +193,14 @@ mod tests {
         let runs = Vec::from_iter((0..20).map(|seed| run_seed(seed, &lose_an_update)));
         assert!(runs.iter().any(|run| run.has_passed) && runs.iter().any(|run| !run.has_passed));
         assert_eq!(runs, Vec::from_iter((0..20).map(|seed| run_seed(seed, &lose_an_update))));
+    }
+
+    #[test]
+    #[should_panic(expected = "case 2 has run")]
+    fn each_call_runs_its_own_body() {
+        for case in 0..3 {
+            simulate(1, |_| assert!(case < 2, "case {case} has run"));
+        }
     }
 
     #[test]
