@@ -18,7 +18,7 @@ use super::{
     queues::{ACCEPT, Member, client, post, records},
     web::Web,
 };
-use crate::serve::process::{Ottla, dir};
+use crate::serve::process::{ONE_THREAD, Ottla, dir};
 
 fn with_queue(web: Web) -> Web {
     client(&web, "queue create q");
@@ -260,7 +260,7 @@ fn permissions_apply_before_and_after_the_wait() {
 #[test]
 fn many_workers_wait_in_order_beside_other_clients_and_one_that_has_left_takes_no_job() {
     // Other HTTP clients get 32 connections, and 128 changes may run.
-    let (dir, args) = (dir(), ["--set", "http.listen=127.0.0.1:0"]);
+    let (dir, args) = (dir(), [ONE_THREAD, ["--set", "http.listen=127.0.0.1:0"]].concat());
     let web = &with_queue(Web::of(Ottla::start_limited(dir.path(), "ulimit -n 1024", &args), dir));
     let mut all = Vec::from_iter((0..150).map(|_| Waiting::start(web)));
     for mut gone in all.drain(..5) {

@@ -15,7 +15,7 @@ use ottla_testing_internal::{Authority, raise_file_limit};
 use rustix::process::Signal;
 
 use super::{
-    process::{Ottla, dir},
+    process::{ONE_THREAD, Ottla, dir},
     security::log_in,
 };
 
@@ -94,7 +94,7 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
 #[test]
 fn idle_connections_leave_files_for_storage() {
     let dir = dir();
-    let broker = Ottla::start_limited(dir.path(), "ulimit -n 256", &["--set", "num.network.threads=1"]);
+    let broker = Ottla::start_limited(dir.path(), "ulimit -n 256", &ONE_THREAD);
     let mut idle: Vec<_> = (0..300).map(|_| broker.client()).collect();
     idle[299].expect_close();
     assert!(fs::read_dir(broker.proc("fd")).unwrap().count() <= 128);

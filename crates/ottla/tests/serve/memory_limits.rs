@@ -12,11 +12,10 @@ use ottla_protocol::{
 };
 use rustix::process::Signal;
 
-use super::process::{Ottla, dir, limited};
+use super::process::{ONE_THREAD, Ottla, dir, limited};
 
 /// 256 MiB, which leave 64 MiB for the budget and 64 MiB for topics.
 const LIMIT: &str = "ulimit -v 262144";
-const ONE_THREAD: [&str; 2] = ["--set", "num.network.threads=1"];
 
 /// Returns the outcome of the last topic.
 fn create(broker: &Ottla, names: &[String], num_partitions: i32) -> ErrorCode {

@@ -15,6 +15,8 @@ use tempfile::TempDir;
 
 /// The maximum duration of a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(5);
+/// For tests that limit or count files or memory. By default, each core of the machine adds a thread, which takes both.
+pub const ONE_THREAD: [&str; 2] = ["--set", "num.network.threads=1"];
 
 /// The binary, without the settings, profiles and credentials in the variables of the person who runs the tests.
 pub fn binary() -> Command {
