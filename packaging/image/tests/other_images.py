@@ -2,7 +2,7 @@
 
 import shlex
 
-from engine import Compose, Container, Host, equal, round_trip, run
+from engine import Compose, Container, Host, contains, equal, round_trip, run
 from kafka_image import SINGLE_NODE, start
 
 BITNAMI = {
@@ -96,6 +96,13 @@ def test_a_volume_of_another_user_names_the_cure(host: Host) -> None:
     volumes = {"/bitnami/kafka": host.directory(owner=1001)}
     assert 'give the service `user: "1001"`' in Container(host, "ottla-kafka", BITNAMI, volumes=volumes).refusal()
     start(Container(host, "ottla-kafka", BITNAMI, volumes=volumes, user="1001")).shell("test -f /bitnami/kafka/ottla/state.db")
+
+
+def test_a_read_only_mount_names_the_cure(host: Host) -> None:
+    # The owner differs too, but chown would not help.
+    mount = f"--volume={host.directory(owner=1001)}:/bitnami/kafka:ro"
+    log = Container(host, "ottla-kafka", BITNAMI, options=[mount]).refusal()
+    contains(log, "/bitnami/kafka is mounted, but user 1000 cannot write there: mount a writable volume there$")
 
 
 def test_a_closed_folder_in_the_volume_is_reported(host: Host) -> None:

@@ -4,7 +4,7 @@ import json
 import re
 
 from engine import Container, Host, certificate, contains, equal, neighbour
-from kafka_image import SINGLE_NODE, start
+from kafka_image import OUTWAIT_FIRST_ATTEMPT, SINGLE_NODE, start
 
 # No listener has the usual port.
 REDPANDA = "rpk redpanda start --kafka-addr 0.0.0.0:29092 --advertise-kafka-addr broker:29092".split()
@@ -42,6 +42,15 @@ def test_rpk_manages_topics(host: Host) -> None:
     init.shell("rpk topic describe a", code=1)
     listed = init.shell("RPK_BROKERS=localhost:1 rpk -X brokers=broker:19092 topic list")
     equal(listed, "NAME    PARTITIONS  REPLICAS\nb       2           1\norders  5           1\n")
+
+
+def test_rpk_waits_for_a_broker_to_create_a_topic(host: Host) -> None:
+    broker = start(Container(host, "ottla-kafka", SINGLE_NODE))
+    # A relay opens the port late. A broker's start could take longer than rpk waits.
+    created = neighbour(host).shell(f"""({OUTWAIT_FIRST_ATTEMPT}; busybox nc -ll -p 9000 -e /usr/bin/nc broker 19092) &> /dev/null &
+        rpk topic create orders --brokers 127.0.0.1:9000""")
+    equal(created, "TOPIC   STATUS\norders  OK\n")
+    broker.shell("ottla topic describe orders")
 
 
 def test_rpk_produces_and_consumes(host: Host) -> None:

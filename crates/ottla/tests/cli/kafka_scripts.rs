@@ -117,6 +117,31 @@ fn a_silent_broker_fails_a_health_check() {
 }
 
 #[test]
+fn the_console_consumers_timeout_also_limits_its_wait_for_a_broker() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    check(
+        &Shell::new(silent.local_addr().unwrap()),
+        "k console-consumer --topic t --timeout-ms 100",
+        "org.apache.kafka.common.errors.TimeoutException: [..]\n[exit 1]",
+    );
+}
+
+#[test]
+fn only_the_producer_role_takes_a_transactional_id() {
+    let (_broker, shell) = start();
+    let add = "k acls --add --allow-principal User:ann --consumer --topic t --group g --transactional-id x";
+    check(&shell, add, "Option \"[consumer]\" can't be used with option \"[transactional-id]\"\n[exit 1]");
+    check(&shell, "k acls --list", "");
+    check(
+        &shell,
+        &format!(
+            "{add} --producer >/dev/null; k acls --list --transactional-id x | grep -o 'operation=[A-Z]*'"
+        ),
+        "operation=WRITE\noperation=DESCRIBE",
+    );
+}
+
+#[test]
 fn the_console_clients_keep_keys_headers_and_nulls() {
     let (_broker, shell) = start();
     let reader = "--property={parse.key=true,parse.headers=true,ignore.error=true,null.marker=N}";
