@@ -27,10 +27,11 @@ const REFERENCE_BYTES: usize = 80;
 /// Parsed JSON takes about this many times the bytes of its text.
 pub(crate) const JSON_GROWTH: usize = 20;
 
+/// A version of a subject, with the id of its schema.
 #[derive(Clone, Copy)]
-pub(crate) struct Version {
-    pub(crate) number: i32,
-    pub(crate) id: i32,
+pub struct Version {
+    pub number: i32,
+    pub id: i32,
     pub(crate) is_deleted: bool,
 }
 

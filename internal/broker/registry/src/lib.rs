@@ -1,4 +1,5 @@
-//! The schema registry, with the routes of Confluent's REST API. HTTP and the command line make the same [`Call`]s.
+//! The schema registry, with the routes of Confluent's REST API. HTTP clients and the command line make the same [`Call`]s.
+//! The broker itself uses typed lookups, such as [`find_version`].
 //!
 //! The store is the truth. Each broker has an index of it in memory, and reads the texts of schemas on demand. Any broker may write: it
 //! plans a change from its index, and the store takes the change only if no other has come first.
@@ -31,6 +32,7 @@ mod weight;
 
 pub use digest::Digest;
 pub use error::Error;
+pub use index::Version;
 pub use ottla_schema::{Definition, Format, Framed, Part, SchemaName};
 pub use registry::{Registry, RegistrySize};
-pub use routes::{Action, Call, Caller};
+pub use routes::{Action, Call, Caller, find_version, readable_subjects};

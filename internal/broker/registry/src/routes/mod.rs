@@ -1,6 +1,7 @@
 //! The routes of Confluent's REST API. A route checks its permission before it looks anything up.
 
 mod lists;
+mod lookups;
 mod request;
 mod schemas;
 mod settings;
@@ -13,6 +14,7 @@ use ottla_storage::BoxFuture;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
+pub use self::lookups::{find_version, readable_subjects};
 use self::request::Request;
 use crate::{Error, Registry, error::Code, index::GLOBAL};
 
@@ -69,8 +71,7 @@ impl Registry {
                 .map_err(|_| Code::BadRequest.because("the path is not UTF-8"))?;
             let parts = Vec::from_iter(parts.iter().map(AsRef::as_ref));
             let request = Request { registry: &registry, caller: &*caller, query, body: &call.body };
-            let busy = |_| Code::Unavailable.because("the registry is busy; try again");
-            timeout(TIME_MAX, request.answer(&call.method, &parts)).await.map_err(busy)?
+            in_time(request.answer(&call.method, &parts)).await
         })
     }
 
@@ -81,8 +82,6 @@ impl Registry {
 }
 
 impl Request<'_> {
-    /// Another broker may have made a change a moment ago. If the database cannot tell, the index still answers with what it has, but
-    /// never says that something is missing or invalid: clients would not ask again.
     async fn answer(&self, method: &str, path: &[&str]) -> Answer {
         // The schema of an id never changes.
         if let ("GET", ["schemas", "ids", id]) = (method, path)
@@ -91,9 +90,18 @@ impl Request<'_> {
         {
             return self.schema_json(id).await;
         }
+        let answering = async {
+            let _admitted = self.registry.admit(self.body).await;
+            Box::pin(self.route(method, path)).await
+        };
+        self.after_catching_up(answering).await
+    }
+
+    /// Another broker may have made a change a moment ago. If the database cannot tell, the index still answers with what it has, but
+    /// never says that something is missing or invalid: clients would not ask again.
+    async fn after_catching_up<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let caught_up = self.registry.catch_up().await;
-        let _admitted = self.registry.admit(self.body).await;
-        Box::pin(self.route(method, path)).await.map_err(|error| caught_up.err().unwrap_or(error))
+        work.await.map_err(|error| caught_up.err().unwrap_or(error))
     }
 
     async fn route(&self, method: &str, path: &[&str]) -> Answer {
@@ -136,6 +144,10 @@ impl Request<'_> {
             _ => Err(no_route(method)),
         }
     }
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(TIME_MAX, work).await.map_err(|_| Code::Unavailable.because("the registry is busy; try again"))?
 }
 
 fn no_route(method: &str) -> Error {

@@ -1,6 +1,6 @@
 //! Reads the parts of a request: names, parameters and the body.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, fmt::Display, sync::Arc};
 
 use ottla_schema::{Format, IMPORTS_MAX, SCHEMA_BYTES_MAX};
 use serde::{Deserialize, de::IgnoredAny};
@@ -178,11 +178,12 @@ pub(super) fn version_number(text: &str) -> Result<i32, Error> {
     match text.parse() {
         Ok(number @ (LATEST | 1..)) => Ok(number),
         _ if text.eq_ignore_ascii_case("latest") => Ok(LATEST),
-        _ => {
-            Err(Code::InvalidVersion
-                .because(format!("'{text}' is no version; write a number from 1, or latest")))
-        }
+        _ => Err(invalid_version(text)),
     }
+}
+
+pub(super) fn invalid_version(given: impl Display) -> Error {
+    Code::InvalidVersion.because(format!("'{given}' is no version; write a number from 1, or latest"))
 }
 
 /// Metadata, rules or a configuration.

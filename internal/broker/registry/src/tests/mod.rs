@@ -2,6 +2,7 @@
 
 mod deleting;
 mod importing;
+mod lookups;
 mod parameters;
 mod registering;
 mod warning;
@@ -24,6 +25,21 @@ impl Caller for Anybody {
 
     fn refuse(&self, _: Action, _: &str) -> String {
         unreachable!("everything is allowed")
+    }
+
+    fn audit(&self, _: &'static str, _: &str) {}
+}
+
+/// May do everything but this.
+struct Without(Action, &'static str);
+
+impl Caller for Without {
+    fn may(&self, action: Action, subject: &str) -> bool {
+        (action, subject) != (self.0, self.1)
+    }
+
+    fn refuse(&self, _: Action, _: &str) -> String {
+        String::new()
     }
 
     fn audit(&self, _: &'static str, _: &str) {}

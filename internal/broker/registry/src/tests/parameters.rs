@@ -4,23 +4,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Api, record, referring, with};
-use crate::{Action, Caller};
-
-/// May do everything but this.
-struct Without(Action, &'static str);
-
-impl Caller for Without {
-    fn may(&self, action: Action, subject: &str) -> bool {
-        (action, subject) != (self.0, self.1)
-    }
-
-    fn refuse(&self, _: Action, _: &str) -> String {
-        String::new()
-    }
-
-    fn audit(&self, _: &'static str, _: &str) {}
-}
+use super::{Api, Without, record, referring, with};
+use crate::Action;
 
 #[test]
 fn the_lenient_policy_lets_an_open_object_gain_a_property() {

@@ -6,11 +6,10 @@ use std::{borrow::Cow, collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Broker,
-    registry::{self, Call},
+    registry::{self, Version, find_version},
     schemas::RegistryUser,
 };
-use ottla_schema::{Part, Writer, path_segment};
-use serde::Deserialize;
+use ottla_schema::{Part, Writer};
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 
@@ -94,7 +93,7 @@ impl<'a> Encoder<'a> {
                 )));
             }
             let subject = choice.1.clone().unwrap_or_else(|| part.subject(topic));
-            let Found { id, version } = self.find(user, &subject, data.version)?;
+            let Version { id, number: version, .. } = self.find(user, &subject, data.version)?;
             let definition =
                 Handle::current().block_on(self.broker.registry().definition(id)).map_err(refusal)?;
             let bytes = definition.memory();
@@ -109,22 +108,19 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    fn find(&self, user: &Arc<RegistryUser>, subject: &str, version: Option<u32>) -> Result<Found, Error> {
+    fn find(&self, user: &RegistryUser, subject: &str, version: Option<u32>) -> Result<Version, Error> {
         // Readers would look our id up in the other registry.
         if self.broker.settings().given("schema.registry.url").is_some() {
             return Err(Error::invalid(OTHER_REGISTRY));
         } else if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) {
             return Err(Error::invalid(format!("a subject has 1 to {SUBJECT_BYTES_MAX} bytes")));
         }
-        let number = version.map_or("latest".into(), |it| it.to_string());
-        let target = format!("/subjects/{}/versions/{number}", path_segment(subject));
-        let call = Call { method: "GET".into(), target, body: Default::default() };
-        match Handle::current().block_on(self.broker.registry().answer(call, user.clone())) {
+        match Handle::current().block_on(find_version(self.broker.registry(), user, subject, version)) {
             Err(error) if error.status() == 404 => {
                 let missing = version.map_or("schema".into(), |it| format!("version {it}"));
                 Err(Error::invalid(format!("the subject {subject} has no {missing}")))
             }
-            answer => serde_json::from_str(&answer.map_err(refusal)?).map_err(Error::unavailable),
+            found => found.map_err(refusal),
         }
     }
 
@@ -154,13 +150,6 @@ impl<'a> Encoder<'a> {
         }
         Ok(())
     }
-}
-
-/// A part of the registry's answer.
-#[derive(Deserialize)]
-struct Found {
-    id: i32,
-    version: i32,
 }
 
 fn refusal(error: registry::Error) -> Error {

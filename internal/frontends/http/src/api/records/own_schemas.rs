@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use ottla_engine::{
     Topic,
-    registry::{Call, Definition, Digest, Error, Registry},
+    registry::{Definition, Digest, Error, Registry, readable_subjects},
     schemas::RegistryUser,
 };
 use ottla_schema::{Part, SchemaName};
@@ -94,16 +94,9 @@ impl OwnSchemas {
     }
 
     fn is_of_topic(&self, part: Part, id: i32) -> bool {
-        let subjects = || -> Option<Vec<String>> {
-            let target = format!("/schemas/ids/{id}/subjects?deleted=true");
-            let call = Call { method: "GET".into(), target, body: Default::default() };
-            serde_json::from_str(
-                &Handle::current().block_on(self.registry.answer(call, self.user.clone())).ok()?,
-            )
-            .ok()
-        };
+        let subjects = || readable_subjects(&self.registry, &*self.user, id);
         self.registry.is_in_subject(id, &part.subject(&self.topic))
             || self.registry.is_in_subject_with_prefix(id, &format!("{}-", self.topic))
-                && subjects().iter().flatten().any(|it| part.has_subject(&self.topic, it))
+                && subjects().iter().any(|it| part.has_subject(&self.topic, it))
     }
 }
