@@ -10,8 +10,9 @@ use ottla_engine::{SecurityError, StartError, groups::GroupError};
 use ottla_storage_bucket::{
     BucketError, OpenError, claims::ClaimError, cuts::ChainError, restore::RestoreError,
 };
-use ottla_storage_cluster::JoinError;
+use ottla_storage_cluster::{JoinError, database_errors};
 use ottla_storage_local::{LocalStorageError, RealDisk};
+use ottla_storage_objects::is_of_folder;
 
 use crate::{
     config::{self, ConfigError},
@@ -124,7 +125,7 @@ impl Error {
             Self::Listen(_, error) | Self::ListenMqtt(_, error) | Self::ListenRegistry(_, error) => {
                 error.kind() != io::ErrorKind::PermissionDenied
             }
-            Self::Bucket(error) => is_outage(error),
+            Self::Bucket(error) => outage(error).is_some(),
             Self::Join(error) => may_pass(error),
             Self::Start(StartError::Setting(..)) | Self::Mqtt(ottla_mqtt::StartError::Unreadable(_)) => false,
             // The database can go away again after the broker has joined.
@@ -169,20 +170,23 @@ impl From<OpenError> for Error {
 }
 
 fn bucket_advice(error: &OpenError) -> &'static str {
-    // A folder needs no credentials. Its errors begin with its path.
-    if is_outage(error) && !error.to_string().contains("bucket: /") { BUCKET_ADVICE } else { "" }
+    // A folder needs no credentials.
+    if outage(error).is_some_and(|why| !is_of_folder(why)) { BUCKET_ADVICE } else { "" }
 }
 
-/// Whether the bucket has not answered, or has refused a request.
-fn is_outage(error: &OpenError) -> bool {
+/// The reason, if the bucket has not answered or has refused a request.
+fn outage(error: &OpenError) -> Option<&str> {
     match error {
         OpenError::Claim(ClaimError::Bucket(cause))
         | OpenError::Restore(
             RestoreError::Bucket(cause)
             | RestoreError::Chain(ChainError::Bucket(cause))
             | RestoreError::Claim(ClaimError::Bucket(cause)),
-        ) => matches!(cause, BucketError::Unavailable(_)),
-        _ => false,
+        ) => match cause {
+            BucketError::Unavailable(why) => Some(why),
+            _ => None,
+        },
+        _ => None,
     }
 }
 
@@ -207,13 +211,7 @@ fn data_advice(error: &io::Error) -> &'static str {
 /// Advice for the operator of a broker that cannot join.
 fn join_advice(error: &JoinError) -> &'static str {
     match error {
-        JoinError::Database(lost)
-            if ["pooler", "former primary", "a backup", "is full", "search_path", "to the URL"]
-                .iter()
-                .any(|it| lost.0.contains(it)) =>
-        {
-            ""
-        }
+        JoinError::Database(lost) if database_errors::has_advice(lost) => "",
         JoinError::Database(_) => {
             "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
         }
@@ -224,15 +222,8 @@ fn join_advice(error: &JoinError) -> &'static str {
 
 /// Whether a later attempt to join may succeed. In doubt it may: a bucket refuses good keys while the clock is wrong.
 fn may_pass(error: &JoinError) -> bool {
-    const REFUSALS: [&str; 5] = [
-        "password authentication failed",
-        "password missing",
-        "does not exist",
-        "permission denied for",
-        "Ottla needs",
-    ];
     match error {
-        JoinError::Database(lost) => !REFUSALS.iter().any(|it| lost.0.contains(it)),
+        JoinError::Database(lost) => !database_errors::is_permanent(lost),
         error => matches!(error, JoinError::Bucket(_)),
     }
 }
@@ -255,6 +246,14 @@ pub fn listen_advice(error: &io::Error) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_folder_gets_no_advice_about_credentials() {
+        for (why, advice) in [("/copy: Permission denied", ""), ("AccessDenied: no", BUCKET_ADVICE)] {
+            let error = OpenError::Claim(ClaimError::Bucket(BucketError::Unavailable(why.into())));
+            assert_eq!(Error::Bucket(error).to_string(), format!("cannot use the bucket: {why}{advice}"));
+        }
+    }
 
     #[test]
     fn errors_at_startup_contain_advice() {

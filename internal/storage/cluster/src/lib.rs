@@ -6,6 +6,7 @@
 //! | `storage` | [`ClusterStorage`]: the storage traits |
 //! | [`meta`], [`objects`] | the two traits that carry all I/O of logs and membership |
 //! | `postgres` | their implementations in the database, and the stores of topics, groups and users |
+//! | [`database_errors`] | the meaning of a failed call to the database |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
 //! | `incarnation`, `lease`, `append`, `intake`, `outbox`, `follower`, `moves`, `upkeep_state` | the parts of that state; `membership`, `write`, `log` and `upkeep` drive them |
 //! | `assignment` | the broker that should own each shard |
@@ -35,6 +36,7 @@ mod cache;
 mod check;
 mod conditions;
 mod content;
+pub mod database_errors;
 mod examine;
 mod follower;
 pub mod format;

@@ -9,7 +9,7 @@ mod s3;
 use std::sync::Arc;
 
 use ottla_storage::{Objects, bucket_folder};
-pub use s3::{S3, S3Error, S3Options, open_bucket};
+pub use s3::{S3, S3Error, S3Options, errors::is_busy, open_bucket};
 
 /// Like [`open_bucket`], but also takes `file:///PATH`. A cluster cannot use a folder, which has no conditional replacement.
 ///
@@ -21,4 +21,9 @@ pub fn open_bucket_or_folder(options: &S3Options) -> Result<Arc<dyn Objects>, S3
         None if options.url.contains("://") => open_bucket(options),
         _ => Err(S3Error::FolderUrl),
     }
+}
+
+/// Whether a failure comes from a folder, whose errors begin with its absolute path.
+pub fn is_of_folder(why: &str) -> bool {
+    why.starts_with('/')
 }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_storage_objects::is_busy;
 use tokio::time::timeout;
 
 use super::{
@@ -23,8 +24,7 @@ const STILL_IF_OUTDATED: Duration = INTERVAL.saturating_mul(5);
 const STILL_IF_DESERTED: Duration = INTERVAL.saturating_mul(3);
 /// How long a running broker waits for the bucket when it joins again.
 const BUCKET_MAX: Duration = Duration::from_secs(2);
-/// The errors of a busy store, and how often a start then tries. That takes about 12 s.
-const BUSY: [&str; 4] = ["SlowDown", "ServiceUnavailable", "Service Unavailable", "InternalError"];
+/// How often a start tries a busy store. That takes about 12 s.
 const BUSY_ATTEMPTS: usize = 16;
 
 /// A server that an incarnation may join.
@@ -173,9 +173,7 @@ pub(super) async fn choose(
 /// Reads the mark. A store that is only busy gets more time than one that refuses.
 async fn read_at_start(shared: &Shared) -> Result<Mark, ObjectError> {
     match Mark::read(&shared.bucket, 2).await {
-        Err(error) if BUSY.iter().any(|code| error.to_string().contains(code)) => {
-            Mark::read(&shared.bucket, BUSY_ATTEMPTS).await
-        }
+        Err(error) if is_busy(&error) => Mark::read(&shared.bucket, BUSY_ATTEMPTS).await,
         read => read,
     }
 }

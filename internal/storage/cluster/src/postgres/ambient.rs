@@ -2,7 +2,10 @@
 
 use tokio_postgres::Error;
 
-use crate::meta::Lost;
+use crate::{
+    database_errors::{is_about_password, is_unreachable},
+    meta::Lost,
+};
 
 /// Each variable or file, with the parameter that it stands for.
 #[derive(Default)]
@@ -20,10 +23,10 @@ impl Ambient {
             .code()
             .is_some_and(|it| ["3D", "53", "57"].iter().any(|class| it.code().starts_with(class)));
         let lost = Lost::from(error);
-        if is_of_server || lost.0.starts_with("error connecting") {
+        if is_of_server || is_unreachable(&lost) {
             return lost;
         }
-        Lost(format!("{lost}{}", self.advice(lost.0.contains("password"))).into())
+        Lost(format!("{lost}{}", self.advice(is_about_password(&lost))).into())
     }
 
     pub(super) fn advice(&self, is_about_password: bool) -> String {

@@ -18,14 +18,14 @@ use tokio::time::sleep;
 use super::{
     S3Error, S3Options,
     checksum::Checksum,
+    errors::{failed, is_throttled},
     logins,
-    prefix::{Prefix, failed},
+    prefix::Prefix,
     renewal::Renewals,
     transport::Transport,
 };
 
 /// Google allows one change of an object each second. Brokers that start together all write the token and the mark.
-const THROTTLED: &str = "429 Too Many Requests";
 const THROTTLED_PAUSE: Duration = Duration::from_millis(1100);
 const THROTTLED_REPEATS: usize = 3;
 
@@ -84,7 +84,7 @@ impl CloudBucket {
         options.extensions.insert(checked);
         for _ in 0..THROTTLED_REPEATS {
             match self.store.put_opts(&path, payload.clone(), options.clone()).await {
-                Err(error) if error.to_string().contains(THROTTLED) => sleep(THROTTLED_PAUSE).await,
+                Err(error) if is_throttled(&error) => sleep(THROTTLED_PAUSE).await,
                 result => return result.map(drop),
             }
         }

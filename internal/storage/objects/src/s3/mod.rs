@@ -3,6 +3,7 @@
 
 mod checksum;
 mod clouds;
+pub(crate) mod errors;
 mod logins;
 mod prefix;
 mod renewal;
@@ -35,17 +36,14 @@ use thiserror::Error;
 use self::{
     checksum::Checksum,
     clouds::CloudBucket,
-    prefix::{Prefix, failed},
+    errors::{failed, is_taken_for_download, refuses_checksum, refuses_conditions},
+    prefix::Prefix,
     renewal::Renewals,
     transport::Transport,
 };
 
 /// The object with which checksums are tried.
 const CHECKSUM_KEY: &str = "test/checksum";
-/// The statuses with which a store refuses a wrong or unknown checksum.
-const REFUSALS: [&str; 2] = ["400 Bad Request", "501 Not Implemented"];
-/// The errors of stores that have no conditional writes.
-const NO_CONDITIONS: [&str; 4] = ["NotImplemented", "Not Implemented", "InvalidArgument", "InvalidRequest"];
 /// A store that has refused DeleteObjects may only have been busy, so it is asked again after this many deletions.
 const BULK_AGAIN_AFTER: usize = 8;
 /// The sets of variables that give credentials. Without a complete one, `object_store` asks for the machine's own role.
@@ -215,7 +213,7 @@ impl S3 {
                 .await
             {
                 Ok(()) => Ok(true),
-                Err(error) if REFUSALS.iter().any(|status| error.to_string().contains(status)) => Ok(false),
+                Err(error) if refuses_checksum(&error) => Ok(false),
                 Err(error) => Err(error),
             };
             if !put(&wrong).await? && put(&right).await? {
@@ -350,11 +348,8 @@ impl Objects for S3 {
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
-        self.prefix.list(&self.store, prefix, after).await.map_err(|error| match error {
-            ObjectError::Failed(why) if why.starts_with("NoSuchKey") => {
-                ObjectError::Failed(BUCKET_IN_ENDPOINT.into())
-            }
-            error => error,
+        self.prefix.list(&self.store, prefix, after).await.map_err(|error| {
+            if is_taken_for_download(&error) { ObjectError::Failed(BUCKET_IN_ENDPOINT.into()) } else { error }
         })
     }
 }
@@ -363,11 +358,6 @@ impl Objects for S3 {
 fn retries() -> RetryConfig {
     let backoff = BackoffConfig { init_backoff: Duration::from_millis(25), ..BackoffConfig::default() };
     RetryConfig { max_retries: 1, backoff, ..RetryConfig::default() }
-}
-
-fn refuses_conditions(error: &StoreError) -> bool {
-    matches!(error, StoreError::NotImplemented { .. })
-        || NO_CONDITIONS.iter().any(|it| error.to_string().contains(it))
 }
 
 fn is_url(text: &str) -> bool {

@@ -8,13 +8,11 @@ use object_store::{Error as StoreError, GetOptions, GetResult, ObjectStore, path
 use ottla_lean::SortedMap;
 use ottla_storage::{ObjectError, Revision};
 
-use super::S3Error;
+use super::{
+    S3Error,
+    errors::{failed, is_beyond_end, is_missing, is_whole_object},
+};
 use crate::limits::{PAGE, REVISION_BYTES_MAX};
-
-/// A part of the error with which `object_store` refuses a whole object instead of a range.
-const NOT_PARTIAL: &str = "non-partial response";
-/// The ways in which stores write quotation marks in the XML of an error.
-const QUOTES: [&str; 4] = ["&#39;", "&#34;", "&apos;", "&quot;"];
 
 /// The common beginning of all keys. Its methods are those of [`Objects`](ottla_storage::Objects).
 #[derive(Debug)]
@@ -50,9 +48,7 @@ impl Prefix {
         }
         let download = match self.open(store, key, Some(range.clone())).await {
             // A store may answer with the status 200 if the range covers the object. `object_store` takes that for an error.
-            Err(ObjectError::Failed(why)) if range.start == 0 && why.contains(NOT_PARTIAL) => {
-                self.open(store, key, None).await?
-            }
+            Err(error) if range.start == 0 && is_whole_object(&error) => self.open(store, key, None).await?,
             opened => opened?,
         };
         match download {
@@ -129,11 +125,9 @@ impl Prefix {
         range: Option<Range<u64>>,
     ) -> Result<Option<GetResult>, ObjectError> {
         let has_range = range.is_some();
-        let is_beyond =
-            |text: String| has_range && ["InvalidRange", "416 Range Not"].iter().any(|it| text.contains(it));
         match store.get_opts(&self.path(key), GetOptions::new().with_range(range)).await {
             Err(error) if is_missing(&error) => Err(ObjectError::Missing(key.into())),
-            Err(error) if is_beyond(error.to_string()) => Ok(None),
+            Err(error) if has_range && is_beyond_end(&error) => Ok(None),
             result => result.map(Some).map_err(failed),
         }
     }
@@ -152,24 +146,4 @@ async fn receive(download: GetResult, len: usize) -> Result<Bytes, ObjectError> 
         }
     }
     Ok(bytes.into())
-}
-
-fn is_missing(error: &StoreError) -> bool {
-    let lacks_bucket = |text: String| text.contains("NoSuchBucket") || text.contains("ContainerNotFound");
-    matches!(error, StoreError::NotFound { source, .. } if !lacks_bucket(source.to_string()))
-}
-
-/// The error with its innermost cause, and without the XML of a response.
-pub(super) fn failed(error: StoreError) -> ObjectError {
-    let text = error.to_string();
-    let between = |open: &str, close: &str| Some(text.split_once(open)?.1.split_once(close)?.0);
-    let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source()).last();
-    ObjectError::Failed(match between("<Code>", "</Code>").zip(between("<Message>", "</Message>")) {
-        // Azure adds lines with the id and the time of the request.
-        Some((code, message)) => {
-            let line = message.lines().next().unwrap_or_default();
-            QUOTES.iter().fold(format!("{code}: {line}"), |text, entity| text.replace(entity, "'")).into()
-        }
-        None => cause.map_or(text.clone(), ToString::to_string).into(),
-    })
 }

@@ -11,7 +11,7 @@ use ottla_lean::task::spawn;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::prefix::failed;
+use super::errors::failed;
 
 /// The pause between two questions to the source. It answers most of them from its cache.
 const PAUSE: Duration = Duration::from_millis(500);
