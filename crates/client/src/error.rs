@@ -87,6 +87,33 @@ impl fmt::Display for ErrorKind {
     }
 }
 
+/// Tells apart failures that have the same [`ErrorKind`] and no error code of Kafka.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The broker requires TLS on this port, and the client has none.
+    TlsRequired,
+    /// The client has TLS, and the broker has none on this port.
+    TlsNotOffered,
+    /// The client does not accept the broker's certificate or name, or they have no version or cipher in common.
+    TlsFailed,
+    /// The broker refused the TLS handshake, usually because it requires a client certificate that it trusts.
+    ClientCertificateRefused,
+    /// The broker says that the client's certificate has expired, or is not valid yet.
+    ClientCertificateExpired,
+    /// The broker requires SASL on this port, and the client has none.
+    SaslRequired {
+        /// The strongest mechanism for passwords that the broker offers, as a value of `sasl.mechanism`.
+        mechanism: Option<&'static str>,
+    },
+    /// The client has SASL, and the broker has none on this port.
+    SaslNotOffered,
+    /// The broker has no version of the API.
+    MissingApi,
+    /// The name of a property is unknown, and resembles no known name.
+    UnknownSetting,
+}
+
 /// Whether a record that failed may still be in the log.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Written {
@@ -112,6 +139,7 @@ pub struct Error {
 struct ErrorDetails {
     kind: ErrorKind,
     code: Option<ErrorCode>,
+    reason: Option<Reason>,
     written: Option<Written>,
     what: Box<str>,
     topic: Option<Arc<str>>,
@@ -125,6 +153,7 @@ impl Error {
         let inner = ErrorDetails {
             kind,
             code: None,
+            reason: None,
             written: None,
             what: what.into(),
             topic: None,
@@ -134,7 +163,7 @@ impl Error {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Like [`Error::new`], with the cause. It inherits code, topic and partition from there.
+    /// Like [`Error::new`], with the cause. It inherits code, reason, topic and partition from there.
     pub(crate) fn because(
         kind: ErrorKind,
         what: impl Into<Box<str>>,
@@ -149,7 +178,9 @@ impl Error {
         let ours = source.downcast_ref::<Self>();
         let (topic, partition) = ours.map_or((None, None), |it| (it.inner.topic.clone(), it.partition()));
         let code = ours.and_then(|it| it.inner.code);
-        let inner = ErrorDetails { kind, code, written: None, what, topic, partition, source: Some(source) };
+        let reason = ours.and_then(Self::reason);
+        let inner =
+            ErrorDetails { kind, code, reason, written: None, what, topic, partition, source: Some(source) };
         Self { inner: Arc::new(inner) }
     }
 
@@ -195,6 +226,16 @@ impl Error {
 
     pub(crate) fn with_code(mut self, code: ErrorCode) -> Self {
         Arc::make_mut(&mut self.inner).code = Some(code);
+        self
+    }
+
+    /// The reason of this error or of its cause, if [`Reason`] has a name for it.
+    pub fn reason(&self) -> Option<Reason> {
+        self.inner.reason
+    }
+
+    pub(crate) fn with_reason(mut self, reason: Reason) -> Self {
+        Arc::make_mut(&mut self.inner).reason = Some(reason);
         self
     }
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_cli::{home, properties_file, terminal};
-use ottla_outbound::{HttpClient, RootCertStore, trusted_with_password};
+use ottla_outbound::{CertificateFault, HttpClient, RootCertStore, trusted_with_password};
 use ottla_server::{
     config::{self, Flags, Machine},
     http,
@@ -52,7 +52,8 @@ fn request(args: MemoryArgs) -> Result<Value> {
     let client = HttpClient::new(roots, TIMEOUT, REPORT_BYTES_MAX);
     let report = format!("{}/api/v1/memory", url.trim_end_matches('/'));
     let response = client.get(&report, "*/*", login.as_deref()).map_err(|error| {
-        let hint = if error.to_string().contains("UnknownIssuer") { "; set ssl.ca.location" } else { "" };
+        let is_untrusted = error.certificate_fault() == Some(CertificateFault::UnknownIssuer);
+        let hint = if is_untrusted { "; set ssl.ca.location" } else { "" };
         format!("cannot reach the broker at {url}: {error}{hint}")
     })?;
     let body: Value = serde_json::from_slice(&response.body?).unwrap_or_default();

@@ -7,7 +7,7 @@ use super::{
     table::{Section, Setting},
     unsupported::{self, Handling, UNSUPPORTED},
 };
-use crate::error::Error;
+use crate::error::{Error, Reason};
 
 /// The state while reading properties.
 #[derive(Default)]
@@ -19,6 +19,8 @@ pub(super) struct Reader {
     /// Faults that count only if idempotence turns out to be off.
     without_idempotence: Vec<Fault>,
     faults: Vec<Fault>,
+    /// The reason of one of the faults.
+    reason: Option<Reason>,
     /// Whether a value could not be read. The settings then do not hold what the caller meant, so
     /// combinations are not checked.
     misread: bool,
@@ -49,7 +51,7 @@ impl Reader {
                 self.misread = true;
             }
             (None, Some(handling)) => self.judge(property, value, handling),
-            (None, None) => self.faults.push(unknown(property)),
+            (None, None) => self.refuse_unknown(property),
         }
     }
 
@@ -67,7 +69,10 @@ impl Reader {
         if !self.misread {
             self.faults.extend(self.config.faults());
         }
-        Fault::all(self.faults)?;
+        Fault::all(self.faults).map_err(|error| match self.reason {
+            Some(reason) => error.with_reason(reason),
+            None => error,
+        })?;
         self.config.client.security.properties.extend(self.security);
         Ok(self.config)
     }
@@ -111,6 +116,18 @@ impl Reader {
         }
     }
 
+    /// The fault does not show the value, which may be a password.
+    fn refuse_unknown(&mut self, property: &str) {
+        let hint = match nearest_known(property) {
+            Some(name) => format!("did you mean {name}?"),
+            None => {
+                self.reason = Some(Reason::UnknownSetting);
+                "remove it".to_owned()
+            }
+        };
+        self.faults.push(Fault(format!("unknown setting {}: {hint}", shown(property))));
+    }
+
     fn ignore(&mut self, property: &str, reason: &'static str) {
         self.config.ignored.push(Ignored { property: property.to_owned(), reason });
     }
@@ -131,8 +148,7 @@ fn set<C: Section>(
     })
 }
 
-/// The fault for an unknown name. It does not show the value, which may be a password.
-fn unknown(property: &str) -> Fault {
+fn nearest_known(property: &str) -> Option<&'static str> {
     let unsupported = UNSUPPORTED.iter().flat_map(|unsupported| unsupported.names).copied();
     let known = properties::<ClientConfig>()
         .chain(properties::<ProducerConfig>())
@@ -140,11 +156,7 @@ fn unknown(property: &str) -> Fault {
         .chain(properties::<GroupConfig>())
         .chain(security::names().map(|(name, _)| name))
         .chain(unsupported.filter(|name| !name.ends_with('*')));
-    let hint = match nearest(property, known) {
-        Some(name) => format!("did you mean {name}?"),
-        None => "remove it".to_owned(),
-    };
-    Fault(format!("unknown setting {}: {hint}", shown(property)))
+    nearest(property, known)
 }
 
 fn properties<C: Section>() -> impl Iterator<Item = &'static str> {
@@ -306,6 +318,11 @@ mod tests {
             check(&[(given, "x")], &format!("unknown setting {given:?}: did you mean {meant}?"));
         }
         check(&[("jaas.secret", "hunter2")], "unknown setting \"jaas.secret\": remove it");
+        let reason = |name: &str| Config::from_properties([(name, "x")]).unwrap_err().reason();
+        assert_eq!(
+            ["jaas.secret", "lingr.ms", "linger.ms"].map(reason),
+            [Some(Reason::UnknownSetting), None, None]
+        );
         let hostile = format!("a\n{}", "é".repeat(5000));
         let error = Config::from_properties([(&*hostile, &*hostile), ("linger.ms", &*hostile)]).unwrap_err();
         assert!(error.to_string().len() < 700 && !error.to_string().contains('\n'), "{error}");

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     config::{Dialer, security::SecurityConfig},
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, Reason},
 };
 
 /// The time limit for the question on a second connection.
@@ -77,7 +77,7 @@ impl Connector {
             return match tls.encrypt(stream, address).await {
                 Err(error) if error.kind() == ErrorKind::Retriable && self.lacks_tls(address).await => {
                     let what = format!("{address} does not use TLS: check the port and security.protocol");
-                    Err(Error::new(ErrorKind::Auth, what))
+                    Err(Error::new(ErrorKind::Auth, what).with_reason(Reason::TlsNotOffered))
                 }
                 encrypted => encrypted,
             };
@@ -99,7 +99,8 @@ impl Connector {
         matches!(answer.error_code, ErrorCode::NONE | ErrorCode::UNSUPPORTED_SASL_MECHANISM).then(|| {
             let offered = sasl::offered(&answer);
             let what = format!("{address} requires SASL ({offered}): set credentials and security.protocol");
-            Error::new(ErrorKind::Auth, what)
+            let mechanism = sasl::strongest_for_passwords(&answer);
+            Error::new(ErrorKind::Auth, what).with_reason(Reason::SaslRequired { mechanism })
         })
     }
 

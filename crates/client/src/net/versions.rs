@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ottla_protocol::{ApiKey, Request, messages::api_versions::ApiVersion};
 
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, Reason};
 
 /// The first version of Metadata in which an empty list of topics means no topics. A missing list means all
 /// topics.
@@ -77,7 +77,8 @@ impl Versions {
             Error::new(ErrorKind::UnsupportedVersion, what)
         };
         let Some((min, max)) = self.apis.get(&api.key) else {
-            return Err(unsupported(format!("does not have the API {}", api.name)));
+            let error = unsupported(format!("does not have the API {}", api.name));
+            return Err(error.with_reason(Reason::MissingApi));
         };
         let newest = last.min(*max);
         if newest < first.max(*min) {
@@ -177,7 +178,9 @@ mod tests {
         // A broker that is too new, and an invalid range.
         assert!(versions(100, 200).newest::<MetadataRequest>().is_err());
         assert!(versions(7, 0).newest::<MetadataRequest>().is_err());
-        let text = versions(0, 7).newest::<ProduceRequest>().unwrap_err().to_string();
+        let missing = versions(0, 7).newest::<ProduceRequest>().unwrap_err();
+        assert_eq!((error.reason(), missing.reason()), (None, Some(Reason::MissingApi)));
+        let text = missing.to_string();
         assert!(text.contains("does not have the API Produce"), "{text}");
     }
 }

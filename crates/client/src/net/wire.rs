@@ -8,7 +8,7 @@ use thiserror::Error as ThisError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{stream::Stream, versions::api_name};
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, Reason};
 
 /// The size of the length field before a frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -117,7 +117,7 @@ impl Wire {
             // A TLS alert: its record type, and the first byte of its version.
             if self.received.starts_with(&[0x15, 3]) {
                 let what = "the broker requires TLS on this port: check the port and security.protocol";
-                return Err(Error::new(ErrorKind::Auth, what));
+                return Err(Error::new(ErrorKind::Auth, what).with_reason(Reason::TlsRequired));
             }
             if let Some(frame) = take_frame(&mut self.received, HANDSHAKE_FRAME_MAX)? {
                 break frame;

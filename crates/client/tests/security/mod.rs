@@ -19,6 +19,7 @@ use ottla_client::{
     admin::NewTopic,
     config::{Acks, Dialer},
     consumer::StartAt,
+    error::Reason,
 };
 use ottla_testing_internal::{Security, TestBroker};
 use tokio::{
@@ -120,8 +121,8 @@ async fn check_renewal(builder: KafkaBuilder, session: Duration, acks: Acks) {
     check_values(&kafka, &topic, (0..=sent).map(|number| number.to_string())).await;
 }
 
-/// Connecting, a call, a send and a member all fail with `Auth` and this text.
-async fn check_refused(builder: KafkaBuilder, expected: &str) {
+/// Connecting, a call, a send and a member all fail with `Auth` and this text. Returns the reason, which they all share.
+async fn check_refused(builder: KafkaBuilder, expected: &str) -> Option<Reason> {
     let shown = format!("{builder:?}");
     let kafka = builder.build().unwrap();
     let failing = async {
@@ -139,11 +140,15 @@ async fn check_refused(builder: KafkaBuilder, expected: &str) {
             kafka.consumer().group_id("public").subscribe(["public"]).unwrap().recv().await.unwrap_err(),
         ]
     };
-    for error in timeout(PATIENCE, failing).await.expect(expected) {
+    let errors = timeout(PATIENCE, failing).await.expect(expected);
+    let reason = errors[0].reason();
+    for error in errors {
+        assert_eq!(error.reason(), reason, "{error}");
         assert_eq!(error.kind(), ErrorKind::Auth, "{error}");
         assert!(error.to_string().contains(expected), "{error}");
         assert!(!format!("{error:?} {shown} {kafka:?}").contains(SECRET), "{error}");
     }
+    reason
 }
 
 #[tokio::test]

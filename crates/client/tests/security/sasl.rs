@@ -31,8 +31,11 @@ async fn each_mechanism_accepts_only_the_right_credentials() {
     for sasl in mechanisms(USER, PASSWORD, "valid.alice") {
         check_round_trip(client(&broker).sasl(sasl)).await;
     }
+    let reason = check_refused(client(&broker), "requires SASL").await;
+    assert_eq!(reason, Some(Reason::SaslRequired { mechanism: Some("SCRAM-SHA-512") }));
     for sasl in mechanisms(USER, SECRET, SECRET) {
-        check_refused(client(&broker).sasl(sasl), "the broker refused the").await;
+        let reason = check_refused(client(&broker).sasl(sasl), "the broker refused the").await;
+        assert_eq!(reason, None);
     }
 }
 
@@ -40,9 +43,11 @@ async fn each_mechanism_accepts_only_the_right_credentials() {
 async fn errors_say_what_the_broker_expects() {
     let (broker, open) =
         (Security { mechanisms: &["SCRAM-SHA-512"], ..secured() }.start(), Security::default().start());
-    check_refused(client(&broker), "requires SASL (SCRAM-SHA-512)").await;
+    let reason = check_refused(client(&broker), "requires SASL (SCRAM-SHA-512)").await;
+    assert_eq!(reason, Some(Reason::SaslRequired { mechanism: Some("SCRAM-SHA-512") }));
     check_refused(client(&broker).sasl(Sasl::plain(USER, SECRET)), "offer PLAIN, only SCRAM-SHA-512").await;
-    check_refused(client(&open).sasl(Sasl::plain(USER, SECRET)), "does not use SASL").await;
+    let reason = check_refused(client(&open).sasl(Sasl::plain(USER, SECRET)), "does not use SASL").await;
+    assert_eq!(reason, Some(Reason::SaslNotOffered));
 }
 
 #[tokio::test]

@@ -41,16 +41,19 @@ async fn a_self_signed_certificate_must_be_trusted_valid_and_for_this_name() {
     client(&broker).tls(trusting(&valid)).connect().await.unwrap();
     check_refused(client(&broker).tls(trusting(&expired)), "broker's certificate").await;
     check_refused(client(&broker).tls(trusting(&valid).server_name("other")), "not valid for name").await;
-    check_refused(client(&old).tls(trusting(&expired)), "expired").await;
+    let reason = check_refused(client(&old).tls(trusting(&expired)), "expired").await;
+    assert_eq!(reason, Some(Reason::TlsFailed));
 }
 
 #[tokio::test]
 async fn tls_on_one_side_is_told_apart_from_an_outage() {
     let authority = Authority::new();
     let tls = trusting(&authority.pem());
-    check_refused(client(&start(&authority, false)), "requires TLS").await;
+    let reason = check_refused(client(&start(&authority, false)), "requires TLS").await;
+    assert_eq!(reason, Some(Reason::TlsRequired));
     let open = Security::default().start();
-    check_refused(client(&open).tls(tls.clone()), "does not use TLS").await;
+    let reason = check_refused(client(&open).tls(tls.clone()), "does not use TLS").await;
+    assert_eq!(reason, Some(Reason::TlsNotOffered));
     let closes = Dialer::new(|_, _| async { Ok(tokio::io::duplex(1).0) });
     let builder = client(&open).tls(tls).dialer(closes).call_timeout(Duration::from_millis(200));
     assert_eq!(builder.connect().await.unwrap_err().kind(), ErrorKind::Timeout);
@@ -60,7 +63,8 @@ async fn tls_on_one_side_is_told_apart_from_an_outage() {
 async fn changed_files_take_effect_unless_they_are_unusable() {
     let (authority, other, dir) = (Authority::new(), Authority::new(), tempfile::tempdir().unwrap());
     let (broker, own) = (start(&authority, true), tempfile::NamedTempFile::new().unwrap());
-    check_refused(client(&broker).tls(trusting(&authority.pem())), "client certificate").await;
+    let reason = check_refused(client(&broker).tls(trusting(&authority.pem())), "client certificate").await;
+    assert_eq!(reason, Some(Reason::ClientCertificateRefused));
     fs::write(dir.path().join("old.pem"), other.pem()).unwrap();
     fs::write(&own, other.sign("alice")).unwrap();
     let tls = Tls::new().server_name("localhost").authorities_file(dir.path());

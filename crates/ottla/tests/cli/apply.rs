@@ -190,3 +190,15 @@ fn likely_mistakes_get_a_warning() {
         assert!(output.contains(warning), "{output}");
     }
 }
+
+#[test]
+fn a_topic_that_is_named_like_a_setting_gets_the_line_of_its_mistake() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    shell.run("ottla topic create retention.ms --partitions 2");
+    write(&shell, "[topics.'retention.ms']\npartitions = 1\n'retention.ms' = 1000\n");
+    shell.check(
+        "ottla apply f 2>&1 | grep grow",
+        "ottla: f:2: topic retention.ms has 2 partitions, [..]\n[exit 2]",
+    );
+}

@@ -110,6 +110,14 @@ fn the_suggestions_lead_through_tls_and_sasl() {
 }
 
 #[test]
+fn a_failed_login_is_not_taken_for_tls_because_of_its_words() {
+    let broker = Security { mechanisms: &["OAUTHBEARER"], ..Security::default() }.start();
+    let flags = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=OAUTHBEARER \
+        -X sasl.oauthbearer.token.endpoint.url=file:certificates/token";
+    check(&Shell::new(broker.address()), flags, &["login-failed|[..]certificates/token[..]"]);
+}
+
+#[test]
 fn a_check_without_permission_is_skipped() {
     let broker =
         TestBroker::start(&["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"]);

@@ -35,11 +35,7 @@ pub(crate) fn reserve_response(
 }
 
 pub(crate) fn short_of_memory() -> Error {
-    Error::unavailable(SHORT_OF_MEMORY)
-}
-
-pub(crate) fn is_short_of_memory(error: &Error) -> bool {
-    error.message == SHORT_OF_MEMORY
+    Error { is_short_of_memory: true, ..Error::unavailable(SHORT_OF_MEMORY) }
 }
 
 /// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.

@@ -199,11 +199,13 @@ impl Lines {
 pub(crate) struct Error {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
+    /// Whether the memory budget had no space at that moment.
+    pub(crate) is_short_of_memory: bool,
 }
 
 impl Error {
     pub(crate) fn new(status: StatusCode, message: impl Display) -> Self {
-        Self { status, message: message.to_string() }
+        Self { status, message: message.to_string(), is_short_of_memory: false }
     }
 
     pub(crate) fn invalid(message: impl Display) -> Self {

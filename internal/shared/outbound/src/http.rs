@@ -24,7 +24,7 @@ use tokio::{
 };
 use tower_service::Service;
 
-use crate::tls::tls_config;
+use crate::{tls::tls_config, verify::CertificateFault};
 
 /// How long a request that has ended waits for its thread that looks up names. Nothing can interrupt a lookup.
 const LOOKUP_END_MAX: Duration = Duration::from_millis(100);
@@ -71,10 +71,20 @@ pub enum HttpError {
     #[error("the response has more than {0} bytes")]
     TooLarge(usize),
     /// No byte of the request was sent.
-    #[error("{0}")]
-    NotConnected(String),
+    #[error("{why}")]
+    NotConnected { why: String, certificate: Option<CertificateFault> },
     #[error("{0}")]
     Failed(String),
+}
+
+impl HttpError {
+    /// Why the client has refused the server's certificate, if it has.
+    pub fn certificate_fault(&self) -> Option<CertificateFault> {
+        match self {
+            Self::NotConnected { certificate, .. } => *certificate,
+            _ => None,
+        }
+    }
 }
 
 impl HttpClient {
@@ -160,7 +170,7 @@ impl HttpClient {
         // The connector divides this time among the addresses of the host.
         tcp.set_connect_timeout(Some(self.timeout));
         let stream = HttpsConnector::from((tcp, self.tls.clone())).call(uri).await;
-        stream.map_err(|error| HttpError::NotConnected(failed(error).to_string()))
+        stream.map_err(not_connected)
     }
 
     async fn send(
@@ -226,13 +236,18 @@ fn request(
 fn failed(error: impl Into<Cause>) -> HttpError {
     let error: Cause = error.into();
     let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
-    let text = causes.last().map(ToString::to_string).unwrap_or_default();
-    // rustls prints this reason in its form for debugging.
-    HttpError::Failed(match text.contains("UnsupportedCertVersion") {
-        true => {
+    HttpError::Failed(causes.last().map(ToString::to_string).unwrap_or_default())
+}
+
+fn not_connected(error: Cause) -> HttpError {
+    let certificate = CertificateFault::of(&*error);
+    let why = match certificate {
+        // rustls prints this reason in its form for debugging.
+        Some(CertificateFault::OldVersion) => {
             "the server's certificate has X.509 version 1, and HTTPS needs version 3 with a subjectAltName"
                 .into()
         }
-        false => text,
-    })
+        _ => failed(error).to_string(),
+    };
+    HttpError::NotConnected { why, certificate }
 }

@@ -30,4 +30,4 @@ pub use pem::{Pem, PemError, read_file, to_pem};
 pub use presented::presented_certificates;
 pub use rustls::{RootCertStore, pki_types::UnixTime};
 pub use tls::{TrustError, tls_builder, tls_config, trusted, trusted_certificates, trusted_with_password};
-pub use verify::{ClientVerifier, ServerVerifier};
+pub use verify::{CertificateFault, ClientVerifier, ServerVerifier};

@@ -125,13 +125,12 @@ impl Http {
                 "the record's schema has more than {most} bytes; read the record without decoding"
             ));
         }
-        let why = error.to_string();
-        let advice = if why.contains("certificate") {
+        let advice = if error.certificate_fault().is_some() {
             "check the host name, or give a CA file that vouches for the registry"
         } else {
             "check that it runs, its host and port, and whether it uses http or https"
         };
-        self.error(&format!("cannot be reached: {why}; {advice}"))
+        self.error(&format!("cannot be reached: {error}; {advice}"))
     }
 }
 

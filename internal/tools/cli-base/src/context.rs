@@ -238,7 +238,7 @@ impl Context {
     /// Reports a failure. The first one decides the exit code.
     pub fn fail(&self, failure: Failure) {
         let hint = failure
-            .is_refused_login()
+            .is_refused_login
             .then(|| self.own_login_hint().or_else(|| self.unused_profile_hint()))
             .flatten();
         let exit = hint.into_iter().fold(failure, Failure::hint).report();

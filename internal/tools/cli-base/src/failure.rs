@@ -1,8 +1,8 @@
 //! Why a command failed, what to try, and the exit code.
 
-use std::{fmt::Display, io};
+use std::{error::Error as _, fmt::Display, io, iter};
 
-use ottla_client::ErrorKind;
+use ottla_client::{ErrorKind, error::Reason};
 
 /// The result of a command, or of one of its steps.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
@@ -38,12 +38,14 @@ pub struct Failure {
     /// The name of Kafka's error code, if a broker has sent one.
     pub code_name: Option<&'static str>,
     pub(crate) hint: Option<String>,
+    /// Whether TLS or SASL has failed.
+    pub(crate) is_refused_login: bool,
 }
 
 impl Failure {
     /// A failure with this exit code.
     pub fn new(exit: Exit, message: impl Display) -> Self {
-        Self { exit, message: message.to_string(), code_name: None, hint: None }
+        Self { exit, message: message.to_string(), code_name: None, hint: None, is_refused_login: false }
     }
 
     /// A failure with [`Exit::Failed`].
@@ -73,17 +75,18 @@ impl Failure {
     pub fn within(self, place: &str) -> Self {
         Self { message: format!("{place}: {}", self.message), ..self }
     }
+}
 
-    /// Whether TLS or SASL has failed.
-    pub(crate) fn is_refused_login(&self) -> bool {
-        self.exit == Exit::Denied && !self.message.contains("AUTHORIZATION_FAILED")
-    }
+/// A client's error, and then those of its causes that are the client's errors too.
+pub fn causes(error: &ottla_client::Error) -> impl Iterator<Item = &ottla_client::Error> {
+    iter::successors(Some(error), |it| (*it).source()?.downcast_ref())
 }
 
 /// The text of a client's error, with plain words in place of the alert about an expired certificate.
 pub fn in_words(error: &ottla_client::Error) -> String {
     let text = error.to_string();
-    match text.split_once("the broker refused the TLS handshake").filter(|_| is_expired_client(error)) {
+    let alert = causes(error).last().filter(|it| is_expired_client(it));
+    match alert.and_then(|it| text.split_once(&it.to_string())) {
         Some((start, _)) => {
             format!(
                 "{start}the broker refuses the client's certificate, because it has expired or is not valid yet"
@@ -94,12 +97,13 @@ pub fn in_words(error: &ottla_client::Error) -> String {
 }
 
 fn is_expired_client(error: &ottla_client::Error) -> bool {
-    error.to_string().contains("alert: CertificateExpired")
+    error.reason() == Some(Reason::ClientCertificateExpired)
 }
 
 impl From<ottla_client::Error> for Failure {
     fn from(error: ottla_client::Error) -> Self {
         let code_name = error.code_name();
+        let lacks_permission = code_name.is_some_and(|it| it.ends_with("AUTHORIZATION_FAILED"));
         let (exit, hint) = match (code_name.unwrap_or_default(), error.kind()) {
             ("TOPIC_ALREADY_EXISTS", _) => (Exit::Failed, "Add --if-not-exists to accept an existing topic."),
             ("INVALID_REPLICATION_FACTOR", _) => {
@@ -117,7 +121,7 @@ impl From<ottla_client::Error> for Failure {
                 "The command has left the other cluster alone. `ottla doctor` checks the advertised addresses.",
             ),
             ("SECURITY_DISABLED", _) => (Exit::Failed, "Set authorizer.class.name on the brokers."),
-            (code, _) if code.ends_with("AUTHORIZATION_FAILED") => {
+            _ if lacks_permission => {
                 (Exit::Denied, "An administrator can grant the permission with `ottla acl add`.")
             }
             (_, ErrorKind::Auth) if is_expired_client(&error) => {
@@ -137,6 +141,7 @@ impl From<ottla_client::Error> for Failure {
             (_, ErrorKind::Config) => return Self::usage(error),
             _ => return Self { code_name, ..Self::other(error) },
         };
-        Self { code_name, ..Self::new(exit, in_words(&error)).hint(hint) }
+        let is_refused_login = exit == Exit::Denied && !lacks_permission;
+        Self { code_name, is_refused_login, ..Self::new(exit, in_words(&error)).hint(hint) }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use ottla_client::config::Config;
+use ottla_client::{config::Config, error::Reason};
 
 use crate::{
     client_properties::Pair,
@@ -101,14 +101,12 @@ fn only_monitors(Property { name, value, .. }: &Property) -> bool {
 /// Whether a name is safe to skip. These stay errors: a misspelled name, a name about the address or the security of
 /// the connection, and a line that is no property at all.
 fn is_unknown(name: &str) -> bool {
-    let is_name =
-        name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b"._-".contains(&it));
+    const NAME_BYTES_MAX: usize = 100;
+    let is_name = name.len() <= NAME_BYTES_MAX
+        && name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b"._-".contains(&it));
     let is_of_connection = ["ssl.", "sasl.", "security.", "bootstrap"].iter().any(|it| name.contains(it));
-    // The client has one kind of error for all settings. Only its text says that no known name is near.
-    let is_far =
-        |error: ottla_client::Error| error.to_string() == format!("unknown setting {name:?}: remove it");
     is_name
         && !is_of_connection
         && !is_for_other_program(name)
-        && Config::from_properties([(name, "")]).is_err_and(is_far)
+        && Config::from_properties([(name, "")]).is_err_and(|it| it.reason() == Some(Reason::UnknownSetting))
 }

@@ -192,7 +192,7 @@ impl Failure {
         if let Some(hint) = &self.hint {
             note(&format!("  {hint}"));
         }
-        if self.is_refused_login() || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
+        if self.is_refused_login || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
             note_backslashes();
         }
         self.exit

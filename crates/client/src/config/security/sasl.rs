@@ -57,7 +57,8 @@ pub enum PasswordMechanism {
 }
 
 impl PasswordMechanism {
-    pub(super) const ALL: [Self; 3] = [Self::Plain, Self::ScramSha256, Self::ScramSha512];
+    /// From the weakest to the strongest.
+    pub(crate) const ALL: [Self; 3] = [Self::Plain, Self::ScramSha256, Self::ScramSha512];
 
     pub(crate) fn name(self) -> &'static str {
         match self {

@@ -27,7 +27,7 @@ use crate::{
         PasswordMechanism, Sasl, Token, Unavailable,
         security::sasl::{Callback, Login},
     },
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, Reason},
 };
 
 /// The first version of SaslHandshake after which messages travel in SaslAuthenticate (Kafka 1.0).
@@ -91,12 +91,13 @@ impl Authenticator {
     ) -> Result<Option<Instant>, Error> {
         const NO_SASL: &str =
             "the broker does not use SASL on this port: check the port and security.protocol";
+        let no_sasl = || refused(NO_SASL).with_reason(Reason::SaslNotOffered);
         let name = self.settings.mechanism();
-        let version = versions.newest::<SaslAuthenticateRequest>().map_err(|_| refused(NO_SASL))?;
+        let version = versions.newest::<SaslAuthenticateRequest>().map_err(|_| no_sasl())?;
         let answer = propose(wire, versions, name).await?;
         match answer.error_code {
             ErrorCode::NONE => {}
-            ErrorCode::ILLEGAL_SASL_STATE => return Err(refused(NO_SASL)),
+            ErrorCode::ILLEGAL_SASL_STATE => return Err(no_sasl()),
             _ => return Err(refused(format!("the broker does not offer {name}, only {}", offered(&answer)))),
         }
         let mut dialogue = Dialogue { wire, version, mechanism: name, ends_at: None };
@@ -159,6 +160,12 @@ pub(super) async fn propose(
 /// The broker's mechanisms, for an error.
 pub(super) fn offered(answer: &SaslHandshakeResponse) -> String {
     quote(&answer.mechanisms.iter().map(|name| &**name).collect::<Vec<&str>>().join(", "))
+}
+
+/// The strongest of the offered mechanisms that takes a password.
+pub(super) fn strongest_for_passwords(answer: &SaslHandshakeResponse) -> Option<&'static str> {
+    let names = PasswordMechanism::ALL.map(PasswordMechanism::name);
+    names.into_iter().rfind(|name| answer.mechanisms.iter().any(|it| **it == **name))
 }
 
 fn quote(text: &str) -> String {

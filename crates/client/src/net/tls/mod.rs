@@ -26,7 +26,7 @@ use self::{
 use super::{address::Address, stream::Stream};
 use crate::{
     config::{Tls, security::tls_extension::TlsExtension},
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, Reason},
     logging::FailureLog,
 };
 
@@ -62,7 +62,7 @@ impl Encryptor {
     /// Does the handshake. In TLS 1.3, a refusal of the client's certificate arrives with the first read.
     pub(super) async fn encrypt(&self, stream: Stream, address: &Address) -> Result<Stream, Error> {
         let name = self.server_name.clone().map_or_else(|| server_name(&address.host), Ok);
-        let name = name.map_err(|fault| Error::new(ErrorKind::Auth, fault))?;
+        let name = name.map_err(|fault| Error::new(ErrorKind::Auth, fault).with_reason(Reason::TlsFailed))?;
         let failed = |error: io::Error| {
             refusal(&error).map_or_else(
                 || {
@@ -118,13 +118,21 @@ impl Loaded {
 pub(super) fn refusal(error: &io::Error) -> Option<Error> {
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage, PeerIncompatible};
     let cause = error.get_ref()?.downcast_ref::<rustls::Error>()?;
+    let reason = match cause {
+        AlertReceived(AlertDescription::CertificateExpired) => Reason::ClientCertificateExpired,
+        AlertReceived(alert) if *alert != AlertDescription::ProtocolVersion => {
+            Reason::ClientCertificateRefused
+        }
+        InvalidMessage(_) => Reason::TlsNotOffered,
+        _ => Reason::TlsFailed,
+    };
     let what = match cause {
         InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "no trusted authority has signed the broker's certificate (see ssl.ca.location)"
         }
         // rustls would print the reason in its form for debugging.
         InvalidCertificate(CertificateError::Other(why)) => {
-            return Some(Error::because(ErrorKind::Auth, NOT_ACCEPTED, why.clone()));
+            return Some(Error::because(ErrorKind::Auth, NOT_ACCEPTED, why.clone()).with_reason(reason));
         }
         InvalidCertificate(_) => NOT_ACCEPTED,
         AlertReceived(AlertDescription::InternalError | AlertDescription::UserCanceled) => return None,
@@ -137,7 +145,7 @@ pub(super) fn refusal(error: &io::Error) -> Option<Error> {
         InvalidMessage(_) => "the peer does not use TLS",
         _ => return None,
     };
-    Some(Error::because(ErrorKind::Auth, what, cause.clone()))
+    Some(Error::because(ErrorKind::Auth, what, cause.clone()).with_reason(reason))
 }
 
 fn server_name(name: &str) -> Result<ServerName<'static>, String> {

@@ -160,7 +160,7 @@ fn to_error(broker: &Broker, error: ResendError) -> Error {
         ResendError::Denied(_) => Error::forbidden(error),
         ResendError::Busy | ResendError::Store(_) => Error::unavailable(error),
         ResendError::NoLeader { ref topic, partition } => {
-            let Error { status, message } = Peers::of(broker).not_leader(topic, partition);
+            let Error { status, message, .. } = Peers::of(broker).not_leader(topic, partition);
             Error::new(status, format!("{error}, and {message}"))
         }
         ResendError::Unreadable(error) if error.is_too_large() => Error::new(StatusCode::CONFLICT, error),

@@ -46,7 +46,7 @@ pub(crate) async fn topic(request: Request) -> Answer {
         if emptied > 0 || !broker.ownership().leads_all(&topic) {
             request.audit("deleted records of a topic", &topic.name);
         }
-        let Some(Error { status, message }) = failure else { return done() };
+        let Some(Error { status, message, .. }) = failure else { return done() };
         Err(Error::new(status, format!("only {emptied} of {all} partitions were emptied: {message}")))
     }))
     .await?

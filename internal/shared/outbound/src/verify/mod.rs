@@ -8,6 +8,7 @@
 //!
 //! In every case the certificate must be valid now and for its purpose, and the peer must prove that it has the key.
 
+mod fault;
 mod refusal;
 mod restated;
 
@@ -22,6 +23,7 @@ use rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage};
 
+pub use self::fault::CertificateFault;
 use self::restated::{AsSigned, Restated};
 use crate::certificate::{Certificate, algorithms, linked};
 

@@ -1,11 +1,13 @@
 //! Says in plain words why a certificate is refused, and how to get one that works.
 
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
 
 use rustls::{CertificateError, OtherError};
-use thiserror::Error;
 
-use super::Peer;
+use super::{
+    Peer,
+    fault::{CertificateFault, Refusal},
+};
 use crate::{
     certificate::{Certificate, RSA_PSS, shown},
     expiry::date,
@@ -25,13 +27,6 @@ const ANY_PURPOSE: &[u8] = &[6, 4, 0x55, 0x1d, 37, 0];
 const NAMES_MAX: usize = 100;
 /// The most bytes of one of them.
 const NAME_BYTES_MAX: usize = 255;
-
-#[derive(Debug, Error)]
-#[error("{text}")]
-struct Refusal {
-    text: String,
-    is_expiry: bool,
-}
 
 /// The error for rustls. `chain` is the peer's certificate with its issuers, as far as they are known.
 pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Peer<'_>) -> rustls::Error {
@@ -64,7 +59,7 @@ pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Pee
                 |it: &&Certificate<'_>| it.validity().is_some_and(|it| it.1 == not_after.as_secs());
             let name = chain.iter().find(ends_then).map_or(name, |it| format!("\"{}\"", it.shown_subject()));
             let text = with_command(&format!("{name} expired on {}", date(not_after.as_secs())), own, peer);
-            return Refusal { text, is_expiry: true }.into();
+            return Refusal { text, fault: CertificateFault::Expired }.into();
         }
         CertNotValidYet { not_before, .. } => {
             let start = date(not_before.as_secs());
@@ -78,7 +73,8 @@ pub(super) fn explain(error: webpki::Error, chain: &[Certificate<'_>], peer: Pee
                 Some(own) => format!("only its subjectAltName counts, which has {}", listed(own)),
                 None => "it has no subjectAltName, and a CN counts only for host names".into(),
             };
-            format!("{name} is not valid for name \"{host}\": {names}")
+            let text = with_command(&format!("{name} is not valid for name \"{host}\": {names}"), own, peer);
+            return Refusal { text, fault: CertificateFault::WrongName }.into();
         }
         UnsupportedSignatureAlgorithmContext(_) | UnsupportedSignatureAlgorithmForPublicKeyContext(_)
             if let Some(issuer) = chain.iter().skip(1).find(|it| it.has_pss_key()) =>
@@ -147,7 +143,7 @@ pub(super) fn of_expiry(error: &rustls::Error) -> Option<&str> {
     let rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(why))) = error else {
         return None;
     };
-    why.downcast_ref::<Refusal>().filter(|it| it.is_expiry).map(|it| &*it.text)
+    why.downcast_ref::<Refusal>().filter(|it| it.fault == CertificateFault::Expired).map(|it| &*it.text)
 }
 
 /// Adds the command that replaces the certificate `own`. The new certificate keeps the names of the old one.
@@ -214,13 +210,7 @@ fn shell_safe(name: &[u8]) -> Option<&str> {
 }
 
 fn refusal(text: String) -> rustls::Error {
-    Refusal { text, is_expiry: false }.into()
-}
-
-impl From<Refusal> for rustls::Error {
-    fn from(refusal: Refusal) -> Self {
-        CertificateError::Other(OtherError(Arc::new(refusal))).into()
-    }
+    Refusal { text, fault: CertificateFault::Other }.into()
 }
 
 /// Lists the entries of its subjectAltName for a message.

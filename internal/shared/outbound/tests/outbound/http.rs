@@ -8,8 +8,11 @@ use std::{
     time::Duration,
 };
 
-use ottla_outbound::{HttpClient, HttpError, Response, RootCertStore};
-use rustls::{ServerConfig, ServerConnection, StreamOwned, crypto::aws_lc_rs, pki_types::PrivatePkcs8KeyDer};
+use ottla_outbound::{CertificateFault, HttpClient, HttpError, Response, RootCertStore};
+use rustls::{
+    ServerConfig, ServerConnection, StreamOwned, crypto::aws_lc_rs, pki_types::PrivatePkcs8KeyDer,
+    sign::CertifiedKey,
+};
 
 /// Answers one request over TLS, and closes the socket. Returns the head of the request, and the client's result.
 fn check(user: &str, answer: &str) -> (String, Result<Response, HttpError>) {
@@ -83,6 +86,32 @@ fn a_request_to_a_silent_server_times_out_or_is_cancelled() {
 fn a_certificate_of_version_1_is_refused_in_words() {
     let store = ottla_outbound::Keystore::from_bytes(crate::keystore::file("authority-first.pem")).unwrap();
     let certified = store.certify(&store.private_key(Default::default()).unwrap(), None).unwrap();
+    let error = refusal(certified, RootCertStore::empty());
+    assert!(error.to_string().contains("has X.509 version 1"), "{error}");
+    assert_eq!(error.certificate_fault(), Some(CertificateFault::OldVersion));
+}
+
+#[test]
+fn an_error_names_the_fault_of_the_certificate() {
+    for (host, until_year, is_trusted, fault) in [
+        ("127.0.0.1", 4000, false, CertificateFault::UnknownIssuer),
+        ("127.0.0.1", 2000, true, CertificateFault::Expired),
+        ("other", 4000, true, CertificateFault::WrongName),
+    ] {
+        let mut params = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().der().clone();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(is_trusted.then(|| certificate.clone()));
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der());
+        let certified = CertifiedKey::from_der(vec![certificate], key.into(), &aws_lc_rs::default_provider());
+        assert_eq!(refusal(certified.unwrap(), roots).certificate_fault(), Some(fault));
+    }
+}
+
+/// The error of a client with these roots, if the server presents this certificate.
+fn refusal(certified: CertifiedKey, roots: RootCertStore) -> HttpError {
     let config = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into())
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -93,8 +122,7 @@ fn a_certificate_of_version_1_is_refused_in_words() {
     let server = thread::spawn(move || {
         ServerConnection::new(config.into()).unwrap().complete_io(&mut listener.accept().unwrap().0)
     });
-    let client = HttpClient::new(RootCertStore::empty(), Duration::from_secs(60), 0);
-    let error = client.get(&url, "*/*", None).unwrap_err().to_string();
-    assert!(error.contains("has X.509 version 1"), "{error}");
+    let error = HttpClient::new(roots, Duration::from_secs(60), 0).get(&url, "*/*", None).unwrap_err();
     assert!(server.join().unwrap().is_err());
+    error
 }

@@ -98,7 +98,7 @@ impl Endpoint {
         let (body, since) = (Bytes::copy_from_slice(job.value()), Instant::now());
         let response = loop {
             let response = self.client.post(&self.url, headers.clone(), body.clone()).await;
-            let Err(HttpError::NotConnected(why)) = &response else { break response };
+            let Err(HttpError::NotConnected { why, .. }) = &response else { break response };
             self.obstacle.replace(Some(why.clone()));
             sleep(CONNECT_INTERVAL).await;
             if self.is_stopping.get() || since.elapsed() >= self.time_limit {

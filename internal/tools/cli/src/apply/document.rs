@@ -79,7 +79,13 @@ impl Field {
 }
 
 impl Lines {
-    /// Adds the line of the longest key that the failure mentions, or else that of the section.
+    /// Adds the line of this key, or else that of the section.
+    pub fn locate_key(&self, path: &Path, key: &str, failure: Failure) -> Failure {
+        let line = self.keys.iter().find(|it| it.0 == key).map_or(self.section, |it| it.1);
+        at(path, line, failure)
+    }
+
+    /// The same for the longest key that a broker's refusal mentions. Kafka's responses name a wrong setting only in their text.
     pub fn locate(&self, path: &Path, failure: Failure) -> Failure {
         let named = self.keys.iter().filter(|(key, _)| failure.message.contains(key.as_str()));
         let line = named.max_by_key(|(key, _)| key.len()).map_or(self.section, |it| it.1);

@@ -134,7 +134,7 @@ impl Planner<'_> {
         match topic.partitions {
             Some(total) if total < count => {
                 let message = format!("topic {name} has {count} partitions, and the number can only grow");
-                self.context.fail(lines.locate(self.path, Failure::usage(message)));
+                self.context.fail(lines.locate_key(self.path, "partitions", Failure::usage(message)));
             }
             Some(total) if total > count => steps.push(Step {
                 stage: Stage::Partitions,

@@ -90,8 +90,12 @@ fn in_format(
     match written {
         Ok(()) => Ok(Some(line)),
         Err(error) if error.kind() == ErrorKind::OutOfMemory => Ok(None),
-        Err(error) => Err(Error::unavailable(error)),
+        Err(error) => Err(write_error(error)),
     }
+}
+
+fn write_error(error: io::Error) -> Error {
+    if error.kind() == ErrorKind::ResourceBusy { short_of_memory() } else { Error::unavailable(error) }
 }
 
 /// A buffer that reserves memory before it grows. It never waits for memory, because it is written during a worker's job.
@@ -106,10 +110,10 @@ impl Line {
     /// Adds to a finished line of a stream why a consumer of committed records does not get its record.
     pub(super) fn mark_transaction(&mut self, word: &str) -> Result<(), Error> {
         self.bytes.truncate(self.bytes.len() - "}\n".len());
-        writeln!(self, r#","transaction":"{word}"}}"#).map_err(Error::unavailable)
+        writeln!(self, r#","transaction":"{word}"}}"#).map_err(write_error)
     }
 
-    /// Fails with `OutOfMemory` if the line can never have this length.
+    /// Fails with `OutOfMemory` if the line can never have this length, and with `ResourceBusy` if memory is short now.
     fn grow(&mut self, len: usize) -> io::Result<()> {
         let LineMemory { responses, large } = &*self.memory;
         if len > large.total() {
@@ -119,7 +123,7 @@ impl Line {
         self.held = None;
         let held =
             if bytes > LARGE_BYTES { large.try_reserve(bytes) } else { try_reserve(responses, bytes).ok() };
-        self.held = Some(held.ok_or_else(|| io::Error::other(short_of_memory().message))?);
+        self.held = Some(held.ok_or(ErrorKind::ResourceBusy)?);
         self.bytes.reserve_exact(bytes - self.bytes.len());
         Ok(())
     }
@@ -206,5 +210,22 @@ impl Write for Line {
 impl AsRef<[u8]> for Line {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_says_whether_waiting_for_memory_can_help() {
+        let memory = Arc::new(LineMemory { responses: Budget::new(1000), large: Budget::new(2000) });
+        let taken = memory.responses.try_reserve(1000).unwrap();
+        let mut line = Line { bytes: Vec::new(), held: None, memory, data_max: usize::MAX };
+        let error = write_error(line.text("text", "tea").unwrap_err());
+        assert!(error.is_short_of_memory && error.message.contains("raise memory.budget"), "{error:?}");
+        drop(taken);
+        line.text("text", "tea").unwrap();
+        assert!(!write_error(line.grow(2001).unwrap_err()).is_short_of_memory);
     }
 }

@@ -51,7 +51,7 @@ use self::{
 use super::topics;
 use crate::{
     forward,
-    memory::{MEMORY_PAUSE, is_short_of_memory},
+    memory::MEMORY_PAUSE,
     reply::{Answer, Error, Reply},
     request::Request,
     searches::{SearchPermit, Searches},
@@ -213,7 +213,7 @@ impl Searches {
             match &status {
                 Ok(_) => short_since = None,
                 Err(_) if source.has_moved(&current) => continue,
-                Err(error) if is_short_of_memory(error) => {
+                Err(error) if error.is_short_of_memory => {
                     // The time that the client needs for its own lines does not count.
                     while search.has_unsent_lines() {
                         sleep(MEMORY_PAUSE).await;

@@ -1,8 +1,9 @@
 //! Faults of bootstrap and advertised addresses, and of TLS and SASL.
 
-use std::{collections::HashMap, error::Error as _, iter, net::SocketAddr};
+use std::{collections::HashMap, net::SocketAddr};
 
-use ottla_client::{Error, ErrorKind, admin::ClusterDescription};
+use ottla_client::{Error, ErrorKind, admin::ClusterDescription, error::Reason};
+use ottla_outbound::CertificateFault;
 
 use super::{Commands, NO_CLUSTER, brokers::OLD_VERSION};
 use crate::{
@@ -246,7 +247,7 @@ fn relevant(contacts: &[(SocketAddr, Contact)]) -> impl Iterator<Item = &(Socket
 /// Whether a contact has failed because the broker's certificate has expired. The check of certificates reports that.
 fn is_expiry(Facts { certificates, .. }: &Facts, address: &str, error: &Error) -> bool {
     certificates.presented.get(address).is_some_and(|(expiry, _)| expiry.has_passed(certificates.now))
-        && error.to_string().contains(" expired on ")
+        && CertificateFault::of(error) == Some(CertificateFault::Expired)
 }
 
 fn expired(location: &str) -> String {
@@ -264,40 +265,38 @@ fn diagnose(error: &Error, protocol: &str) -> (&'static Fault, String) {
             if tls { "SSL" } else { "PLAINTEXT" }
         )
     };
-    // The client has one kind for all failures of security. Only its text tells them apart.
-    let text = error.to_string();
-    match cause(error).kind() {
-        // A controller's listener has no Metadata at all.
-        ErrorKind::UnsupportedVersion if !text.contains("does not have the API") => {
-            (&OLD_VERSION, String::new())
-        }
-        _ if error.kind() != ErrorKind::Auth => (&NOT_KAFKA, " --timeout 30s".into()),
-        _ if text.contains("requires TLS") => (&SECURITY_MISMATCH, switch(true, has_sasl)),
-        _ if text.contains("does not use TLS") => (&SECURITY_MISMATCH, switch(false, has_sasl)),
-        _ if text.contains("does not use SASL") => (&SECURITY_MISMATCH, switch(has_tls, false)),
-        _ if text.contains("requires SASL") => {
-            let mechanism =
-                ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"].into_iter().find(|it| text.contains(it));
+    let tls_failed = || (&TLS_FAILED, " -X ssl.ca.location=CA.pem".to_owned());
+    // A controller's listener has no Metadata at all.
+    if cause(error).kind() == ErrorKind::UnsupportedVersion && error.reason() != Some(Reason::MissingApi) {
+        return (&OLD_VERSION, String::new());
+    } else if error.kind() != ErrorKind::Auth {
+        return (&NOT_KAFKA, " --timeout 30s".into());
+    }
+    match error.reason() {
+        Some(Reason::TlsRequired) => (&SECURITY_MISMATCH, switch(true, has_sasl)),
+        Some(Reason::TlsNotOffered) => (&SECURITY_MISMATCH, switch(false, has_sasl)),
+        Some(Reason::SaslNotOffered) => (&SECURITY_MISMATCH, switch(has_tls, false)),
+        Some(Reason::SaslRequired { mechanism }) => {
             let mechanism = mechanism.unwrap_or("MECHANISM");
             (&SECURITY_MISMATCH, format!("{} -X sasl.mechanism={mechanism}{LOGIN}", switch(has_tls, true)))
         }
-        _ if text.contains("does not accept the broker's certificate")
-            && !text.contains("not valid for name") =>
-        {
-            (&BROKER_CERTIFICATE_INVALID, String::new())
+        Some(Reason::ClientCertificateRefused | Reason::ClientCertificateExpired) => {
+            (&CLIENT_CERTIFICATE_REFUSED, String::new())
         }
-        _ if text.contains("require a client certificate") => (&CLIENT_CERTIFICATE_REFUSED, String::new()),
-        _ if !has_sasl || text.contains("TLS") || text.contains("certificate") => {
-            (&TLS_FAILED, " -X ssl.ca.location=CA.pem".into())
-        }
+        Some(Reason::TlsFailed) => match CertificateFault::of(error) {
+            Some(CertificateFault::Expired | CertificateFault::OldVersion | CertificateFault::Other) => {
+                (&BROKER_CERTIFICATE_INVALID, String::new())
+            }
+            _ => tls_failed(),
+        },
+        _ if !has_sasl => tls_failed(),
         _ => (&LOGIN_FAILED, LOGIN.into()),
     }
 }
 
 /// The failure of the last attempt before a time-out, or else the error itself.
 fn cause(error: &Error) -> &Error {
-    let mut chain = iter::successors(Some(error), |it| (*it).source()?.downcast_ref());
-    chain.find(|it| it.kind() != ErrorKind::Timeout).unwrap_or(error)
+    failure::causes(error).find(|it| it.kind() != ErrorKind::Timeout).unwrap_or(error)
 }
 
 fn location(address: &str, ip: SocketAddr) -> String {

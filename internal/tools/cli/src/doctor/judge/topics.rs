@@ -151,9 +151,7 @@ pub fn probe(cluster: &Cluster, topic: &str, ottla: Commands<'_>) -> Check {
         }
         Some(Err(failure)) => {
             let mut check = Check::new("probe", "failed");
-            let is_refused = ["INVALID_RECORD", "INVALID_TOPIC_EXCEPTION"]
-                .iter()
-                .any(|code| failure.message.contains(code));
+            let is_refused = matches!(failure.code_name, Some("INVALID_RECORD" | "INVALID_TOPIC_EXCEPTION"));
             let (fault, command) = match is_refused {
                 true => (&PROBE_REFUSED, ottla.run("doctor --probe TOPIC")),
                 false => (&PROBE_FAILED, ottla.about("topic describe", topic, "")),
