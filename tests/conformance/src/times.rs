@@ -7,6 +7,7 @@ use ottla_records::{BatchBuilder, Compression, Compressor, Level, NewRecord, Off
 use ottla_storage::{
     FoundRecord, Log, LogSettings, Random, ReadError, SeededRandom, Stamp, Storage, TimeQuery,
 };
+use ottla_sweep::sample_or_full;
 
 use super::harness::{User, before_read, from, new_log, read};
 
@@ -72,7 +73,7 @@ async fn check(log: &Arc<dyn Log>, records: &[(i64, i64)], start: i64) {
             leader_epoch: log.bounds().leader_epoch,
         })
     };
-    for time in (0..=LATEST).step_by(23) {
+    for time in (0..=LATEST).step_by(sample_or_full(199, 23)) {
         let expected = found(left.iter().find(|record| record.1 >= time));
         let answer = log.clone().find_by_time(TimeQuery::AtOrAfter(TimestampMs(time))).await.unwrap();
         assert_eq!(answer, expected, "at {time}, from offset {start}");

@@ -22,7 +22,7 @@ use ottla_storage_bucket::{
     restore::{self, RestoreError, RestoreOptions},
 };
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
-use ottla_testing_internal::SimBucket;
+use ottla_testing_internal::{SimBucket, scratch_dir};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
@@ -65,7 +65,7 @@ impl Machine {
     }
 
     pub fn with(sim: SimBucket) -> Self {
-        let (dir, never) = (tempfile::tempdir().unwrap(), Duration::from_hours(10_000));
+        let (dir, never) = (scratch_dir(), Duration::from_hours(10_000));
         Self {
             disk: Arc::new(RealDisk::probe(dir.path()).unwrap()),
             dir: Arc::new(dir),
@@ -224,7 +224,7 @@ impl Store {
             for batch in Batches::new(conformance::bytes(&read)).map_while(Result::ok) {
                 batch.check_crc().unwrap();
                 let records = batch.records().unwrap().filter_map(|record| record.unwrap().value);
-                values.extend(records.map(|value| String::from_utf8_lossy(value).into_owned()));
+                values.extend(records.map(|value| str::from_utf8(value).unwrap().to_owned()));
                 offset = batch.header().next_offset();
             }
             assert!(offset > before, "the read at {before} returned no batch");

@@ -11,6 +11,7 @@ use ottla_storage_bucket::{
     restore::{self, Progress},
 };
 use ottla_storage_local::catalog::ObjectId;
+use ottla_sweep::sample_or_full;
 
 use crate::harness::{Machine, Store, batch, pass_seconds};
 
@@ -145,8 +146,11 @@ fn a_restore_of_an_earlier_moment_can_be_undone_within_the_history() {
 #[test]
 fn a_wrong_clock_neither_shortens_the_history_nor_keeps_it_for_ever() {
     simulate(1, |seed| {
-        for days in [3650, 3, -3, -3650] {
-            for (restarts, is_corrected) in [(false, false), (false, true), (true, false), (true, true)] {
+        for days in [3650, 3, -3, -3650].into_iter().step_by(sample_or_full(3, 1)) {
+            for (restarts, is_corrected) in [(false, false), (false, true), (true, false), (true, true)]
+                .into_iter()
+                .step_by(sample_or_full(3, 1))
+            {
                 let (machine, mut store) = start(seed);
                 let case = format!("{days} days, restarts: {restarts}, is corrected: {is_corrected}");
                 let mut moments = vec![replace(&store, "one"), replace(&store, "two")];
@@ -232,7 +236,9 @@ fn failed_cuts_and_bases_leave_no_objects() {
 #[test]
 fn a_broker_that_is_frozen_across_a_takeover_and_a_sweep_harms_nothing() {
     simulate(1, |seed| {
-        for folder in ["claims", "bases", "cuts", "parts", "state", "data"] {
+        for folder in
+            ["claims", "bases", "cuts", "parts", "state", "data"].into_iter().step_by(sample_or_full(2, 1))
+        {
             for is_deleting in [true, false] {
                 check_frozen(seed, folder, is_deleting);
             }

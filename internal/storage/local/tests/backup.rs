@@ -23,6 +23,8 @@ use ottla_storage::{
 };
 use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk};
 use ottla_storage_tools::{BackupError, backup, inspect, repair::Repair, restore};
+use ottla_sweep::sample_or_full;
+use ottla_testing_internal::scratch_dir;
 
 use crate::fixture::{self, Writer, transactions};
 
@@ -160,7 +162,7 @@ async fn check_copy(dir: &Path, topic: TopicId, acknowledged: &[i64]) {
 
 #[test]
 fn a_store_starts_from_a_copy_made_while_another_writes() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     let store = try_open(&data).unwrap();
@@ -169,7 +171,7 @@ fn a_store_starts_from_a_copy_made_while_another_writes() {
     thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| run(write(&store, &topic, &acknowledged, &stop)));
-        for number in 0..6 {
+        for number in 0..sample_or_full(2, 6) {
             let before = acknowledged.each_ref().map(|end| end.load(Ordering::Relaxed));
             let copy = dir.path().join(number.to_string());
             let summary = backup(&data, &copy).unwrap();
@@ -186,7 +188,7 @@ fn a_store_starts_from_a_copy_made_while_another_writes() {
 
 #[test]
 fn a_copy_has_the_schemas_of_its_records_and_skips_ids() {
-    let (data, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (data, copies) = (scratch_dir(), scratch_dir());
     let store = try_open(data.path()).unwrap();
     let id = run(store.topics().create(conformance::topic(1, 1))).unwrap().logs[0];
     let (log, mut writer, stop) =
@@ -228,7 +230,7 @@ fn a_copy_has_the_schemas_of_its_records_and_skips_ids() {
 
 #[test]
 fn a_copy_needs_a_data_directory_and_an_empty_target() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     let refused = backup(&data, &dir.path().join("copy")).unwrap_err();
@@ -254,7 +256,7 @@ fn a_copy_needs_a_data_directory_and_an_empty_target() {
 /// A broker must refuse an interrupted copy.
 #[test]
 fn a_copy_without_its_last_step_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
     fs::create_dir(&data).unwrap();
     let store = try_open(&data).unwrap();
@@ -289,7 +291,7 @@ fn filled(data: &Path) -> (LocalStorage, Arc<dyn Log>) {
 /// The last checkpoint still names a segment that is gone.
 #[test]
 fn a_topic_whose_records_were_all_deleted_can_be_copied() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let data = dir.path().join("data");
     let (store, log) = filled(&data);
     assert_eq!(run(store.delete_records(&log, Offset(300))).unwrap(), Offset(300));
@@ -312,7 +314,7 @@ fn a_topic_whose_records_were_all_deleted_can_be_copied() {
 /// Retention removes the `.log` file of a segment first.
 #[test]
 fn a_copy_made_while_a_segment_is_removed_can_be_used() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
     let (store, log) = filled(&data);
     let second = run(log.clone().segments()).unwrap()[1].0;
@@ -364,7 +366,7 @@ impl Harm {
 
 /// Expects that a backup names damage in this part of the directory, and leaves a copy that nothing accepts.
 fn expect_damage(data: &Path, part: &str, case: &str) {
-    let [copy, restored] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [copy, restored] = [(); 2].map(|()| scratch_dir());
     match backup(data, copy.path()) {
         Err(BackupError::Damaged(found)) => {
             assert!(found.first[0].path.starts_with(data.join(part)), "{case}: {found}")
@@ -380,7 +382,7 @@ fn expect_damage(data: &Path, part: &str, case: &str) {
 }
 
 fn golden(name: &str) -> tempfile::TempDir {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     fixture::copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name), dir.path());
     dir
 }
@@ -413,7 +415,7 @@ fn a_damaged_index_of_transactions_fails_a_backup() {
 fn an_index_that_a_broker_rebuilds_does_not_fail_a_backup() {
     for name in ["v4", "cleaned"] {
         for harm in [Harm::Flip, Harm::Cut, Harm::Remove] {
-            let (data, copy) = (golden(name), tempfile::tempdir().unwrap());
+            let (data, copy) = (golden(name), scratch_dir());
             let files =
                 ["index", "timeindex"].map(|it| fixture::files_of(data.path(), fixture::FIRST, it)).concat();
             files.iter().filter(|it| it.metadata().unwrap().len() > 0).for_each(|it| harm.apply(it));
@@ -434,7 +436,7 @@ fn a_segment_that_a_running_store_has_lost_is_not_taken_for_load() {
 
 #[test]
 fn later_damage_to_a_backup_is_noticed() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let (data, whole) = (dir.path().join("data"), dir.path().join("whole"));
     run(filled(&data).0.close()).unwrap();
     backup(&data, &whole).unwrap();
@@ -442,7 +444,7 @@ fn later_damage_to_a_backup_is_noticed() {
     let all = &[Harm::FlipAt(40), Harm::Remove, Harm::Flip, Harm::Cut][..];
     for (part, harms) in [("wal", all), ("checkpoint", &all[..2]), ("state.db", all)] {
         for harm in harms {
-            let [copy, restored] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            let [copy, restored] = [(); 2].map(|()| scratch_dir());
             fixture::copy(&whole, copy.path());
             let files = fixture::contents(&copy.path().join(part));
             harm.apply(files.iter().max_by_key(|(_, bytes)| bytes[SEQUENCE_AT]).unwrap().0);
@@ -458,7 +460,7 @@ fn later_damage_to_a_backup_is_noticed() {
 /// The broker goes on giving out producer ids after the copy.
 #[test]
 fn a_copy_gives_out_no_producer_id_again() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
     let (store, _) = filled(&data);
     backup(&data, &copy).unwrap();
@@ -473,7 +475,7 @@ fn a_copy_gives_out_no_producer_id_again() {
 /// The file after the first one was reused before it was copied, and a later one exists.
 #[test]
 fn a_gap_in_the_write_ahead_log_is_not_its_end() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     let store = try_open(&data).unwrap();
@@ -493,7 +495,7 @@ fn a_gap_in_the_write_ahead_log_is_not_its_end() {
 /// The checkpoint is from before the first record, and the first file was reused before it was copied.
 #[test]
 fn a_later_file_of_the_write_ahead_log_is_not_its_beginning() {
-    let [running, data, copy] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let [running, data, copy] = [(); 3].map(|()| scratch_dir());
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
     let store = fixture::try_open_with(running.path(), &options).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
@@ -513,7 +515,7 @@ fn a_later_file_of_the_write_ahead_log_is_not_its_beginning() {
 
 #[test]
 fn damage_in_the_write_ahead_log_is_not_its_end() {
-    let [data, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [data, copy] = [(); 2].map(|()| scratch_dir());
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
     let store = fixture::try_open_with(data.path(), &options).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
@@ -574,14 +576,15 @@ async fn check_transactions(dir: &Path, topic: &TopicRow) {
 
 #[test]
 fn decisions_and_markers_in_a_copy_are_of_one_moment() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     let options = Options { run_bytes: 2000, wal_file_bytes: 1 << 20, ..Options::default() };
     let store = &fixture::try_open_with(&data, &options).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, 16))).unwrap();
     let (done, stop) = (&AtomicI64::new(0), &AtomicBool::new(false));
-    let copies = [1, 2, 3].map(|number| (number * 200, dir.path().join(number.to_string())));
+    let interval = sample_or_full(50, 200);
+    let copies = [1, 2, 3].map(|number| (number * interval, dir.path().join(number.to_string())));
     thread::scope(|scope| {
         let _stop = StopOnDrop(stop);
         for (id, log) in (0..).zip(&topic.logs) {

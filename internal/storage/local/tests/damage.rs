@@ -10,6 +10,7 @@ use ottla_records::{BatchHeader, LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{Log, LogSettings, ReadError, Storage, TimeQuery};
 use ottla_storage_local::{KnownLogs, LocalStorage, Options, RealDisk};
 use ottla_storage_tools::inspect;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{PATIENCE, within};
 use tempfile::TempDir;
 
@@ -121,7 +122,7 @@ async fn the_index_leads_past_a_header_that_is_damaged() {
         ("another last offset", |header| header[26] ^= 0x20),
     ];
     for (name, damage) in damages {
-        for (number, &(at, base, _)) in all.iter().enumerate().step_by(4) {
+        for (number, &(at, base, _)) in all.iter().enumerate().step_by(sample_or_full(16, 4)) {
             let dir = whole.copy();
             let path = files_of(dir.path(), FIRST, "log").remove(0);
             change(&path, |bytes| damage(&mut bytes[at..at + 61]));
@@ -246,7 +247,7 @@ fn index_damages() -> Vec<(&'static str, IndexDamage)> {
 #[tokio::test]
 async fn an_index_is_a_hint_and_comes_back() {
     let whole = Whole::new().await;
-    for (name, damage) in index_damages() {
+    for (name, damage) in index_damages().into_iter().step_by(sample_or_full(3, 1)) {
         for suffix in ["index", "timeindex"] {
             // Until the time index is read, a start can tell damage only from its length.
             if suffix == "timeindex" && !["missing", "cut within an entry"].contains(&name) {
@@ -278,7 +279,7 @@ async fn an_index_is_a_hint_and_comes_back() {
 #[tokio::test]
 async fn the_active_segment_gets_its_index_back_at_the_start() {
     let whole = Whole::new().await;
-    for (name, damage) in index_damages().into_iter().take(3) {
+    for (name, damage) in index_damages().into_iter().take(sample_or_full(1, 3)) {
         for suffix in ["index", "timeindex"] {
             let dir = whole.copy();
             let active = |suffix| -> PathBuf { files_of(dir.path(), FIRST, suffix).pop().unwrap() };

@@ -10,6 +10,7 @@ use ottla_records::{
 use ottla_simulator::simulate;
 use ottla_storage::{AppendError, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
+use ottla_sweep::{amount, sample_or_full};
 use ottla_testing_internal::{FailingDisk, Failure, Image, PATIENCE, SimDisk, within};
 
 use crate::harness::{Store, batch, has_sealed, settle};
@@ -150,8 +151,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 #[test]
 fn a_broken_disk_stops_the_store_and_loses_nothing_acknowledged() {
-    let mut stopped = 0;
-    for at in 0.. {
+    let (step, mut stopped) = (sample_or_full(17, 1), 0);
+    for at in (0..).step_by(step) {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Broken, at);
         let seen = block_on(run(Arc::new(failing.clone())));
@@ -166,13 +167,14 @@ fn a_broken_disk_stops_the_store_and_loses_nothing_acknowledged() {
         stopped += usize::from(!seen.faults.is_empty());
         assert!(seen.failed || !seen.faults.is_empty(), "the failure of operation {at} was not reported");
     }
-    assert!(stopped > 20, "only {stopped} faults while running");
+    assert!(stopped > 20 / step, "only {stopped} faults while running");
 }
 
 /// If a thread panics, the store must stop. Otherwise the other threads wait for it forever.
 #[test]
 fn a_thread_that_panics_stops_the_store_and_leaves_nobody_waiting() {
     let mut threads = HashSet::new();
+    let enough_threads = sample_or_full(3, usize::MAX);
     // Every seventh operation is enough, since each thread does many.
     for after in (0..).step_by(7) {
         let disk = SimDisk::recording(Path::new(ROOT));
@@ -188,6 +190,9 @@ fn a_thread_that_panics_stops_the_store_and_leaves_nobody_waiting() {
         assert!(fault.contains("has panicked: injected panic"), "{fault}");
         threads
             .extend(["wal", "flusher", "keeper", "remover"].into_iter().filter(|name| fault.contains(name)));
+        if threads.len() >= enough_threads {
+            break;
+        }
     }
     assert!(threads.len() > 2, "only {threads:?} have panicked");
 }
@@ -196,10 +201,11 @@ fn a_thread_that_panics_stops_the_store_and_leaves_nobody_waiting() {
 /// next sync would succeed without writing them.
 #[test]
 fn a_sync_that_reports_a_full_disk_stops_the_store() {
+    // Every third sync is enough, since neighbours are much alike.
+    let (step, least) = sample_or_full((19, 2), (3, 20));
     for is_portable in [false, true] {
         let mut stopped = 0;
-        // Every third sync is enough, since neighbours are much alike.
-        for at in (0..).step_by(3) {
+        for at in (0..).step_by(step) {
             let disk = SimDisk::recording(Path::new(ROOT));
             let mut failing = FailingDisk::new(Arc::new(disk.clone()), Failure::UnsyncedAsFull, at);
             if is_portable {
@@ -216,14 +222,15 @@ fn a_sync_that_reports_a_full_disk_stops_the_store() {
             stopped += usize::from(!seen.faults.is_empty());
             assert!(seen.failed || !seen.faults.is_empty(), "the failure of sync {at} was not reported");
         }
-        assert!(stopped > 20, "only {stopped} faults while running");
+        assert!(stopped > least, "only {stopped} faults while running");
     }
 }
 
 #[test]
 fn a_full_disk_refuses_what_it_cannot_take_and_recovers_by_itself() {
-    let mut refused = 0;
-    for at in 0.. {
+    let (step, mut refused) = (sample_or_full(13, 1), 0);
+    let mut at = 0;
+    loop {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Full(4), at);
         let seen = block_on(run(Arc::new(failing.clone())));
@@ -235,13 +242,15 @@ fn a_full_disk_refuses_what_it_cannot_take_and_recovers_by_itself() {
         if !failing.has_failed() {
             break;
         }
+        // Timing decides which operations belong to appends. So a sample skips none until it has met enough of them.
+        at += if refused > 20 { step } else { 1 };
     }
     assert!(refused > 20, "only {refused} appends met a full disk");
 }
 
 /// `OTTLA_FAULT_STEP=1` lets every operation fail in turn.
 fn fail_with_sealed_files(sorting: Sorting) {
-    let step = std::env::var("OTTLA_FAULT_STEP").map_or(13, |step| step.parse().unwrap());
+    let step = amount("OTTLA_FAULT_STEP", 53, 13);
     let (mut runs, mut sealing_runs) = (0, 0);
     let stopping = [Failure::Broken, Failure::Panic, Failure::UnsyncedAsFull];
     for failure in stopping.into_iter().chain([Failure::Full(4), Failure::Unreadable(3)]) {
@@ -314,8 +323,8 @@ fn fail_while_starting(failure: Failure) {
 }
 
 fn fail_while_starting_on((image, seen): (Image, Seen), failure: Failure) {
-    let mut refused = 0;
-    for at in 0.. {
+    let (step, mut refused) = (sample_or_full(5, 1), 0);
+    for at in (0..).step_by(step) {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::from_image(image.clone()));
         let failing = FailingDisk::new(disk.clone(), failure, at);
         let opened = Store::on(Arc::new(failing.clone()), Path::new(ROOT), &known(true), &options());
@@ -337,7 +346,7 @@ fn fail_while_starting_on((image, seen): (Image, Seen), failure: Failure) {
             break;
         }
     }
-    assert!(refused > 2, "only {refused} starts were refused");
+    assert!(refused > 2 / step, "only {refused} starts were refused");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::{fs, path::Path, sync::Arc};
 use ottla_records::LogId;
 use ottla_storage::{Disk, Storage};
 use ottla_storage_local::{KnownLogs, Options, STATE_FILE, StateDb};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{Data, Forgets, NOTHING, Op, PowerCut, Recording, SimDisk};
 
 use crate::{
@@ -49,6 +50,7 @@ async fn record(disk: SimDisk, lengths: &[u64]) -> Recording {
 fn steps(record: &Recording) -> impl Iterator<Item = usize> {
     (0..record.ops().len())
         .filter(|at| !matches!(record.ops()[*at], Op::Write { at: 1.., data: Data::Zeros(_), .. }))
+        .step_by(sample_or_full(5, 1))
 }
 
 /// Checks that the store starts after a power cut, and has each acknowledged record.

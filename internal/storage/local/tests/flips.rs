@@ -16,6 +16,7 @@ use ottla_conformance as conformance;
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Disk, Log, LogSettings, Random, ReadError, ReadRequest, SeededRandom};
 use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
+use ottla_sweep::{amount, sample_or_full};
 use ottla_testing_internal::{Image, SimDisk};
 
 use crate::harness::{Store, batch};
@@ -166,7 +167,7 @@ fn paths<'a>(rest: &'a Rest, kind: &'a str) -> Vec<&'a PathBuf> {
 }
 
 fn flip_in_all_kinds(in_order: bool, sorting: Sorting) {
-    let each: usize = std::env::var("OTTLA_FLIPS").map_or(8, |count| count.parse().unwrap());
+    let each: usize = amount("OTTLA_FLIPS", 2, 8);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
         let rest = rest(in_order, sorting).await;
@@ -227,17 +228,19 @@ fn a_flipped_offset_in_a_segment_is_noticed() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
         let rest = rest(true, Sorting::ByLoad).await;
+        let mut flips = Vec::new();
         for path in paths(&rest, "log") {
             let bytes = &rest.image.contents[&rest.image.names[path].unwrap()];
             let mut at = 0;
             while at < bytes.len() {
-                let low_byte = at + 7;
-                for bit in 0..2 {
-                    if let Err(what) = flip(&rest, path, low_byte * 8 + bit).await {
-                        panic!("the offset of the batch at {at} of {}, bit {bit}: {what}", path.display());
-                    }
-                }
+                flips.extend([0, 1].map(|bit| (path, at, bit)));
                 at += BatchHeader::parse(&bytes[at..]).unwrap().length;
+            }
+        }
+        for (path, at, bit) in flips.into_iter().step_by(sample_or_full(23, 1)) {
+            let low_byte = at + 7;
+            if let Err(what) = flip(&rest, path, low_byte * 8 + bit).await {
+                panic!("the offset of the batch at {at} of {}, bit {bit}: {what}", path.display());
             }
         }
     });

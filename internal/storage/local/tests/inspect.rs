@@ -10,6 +10,8 @@ use ottla_lean::LeanSort;
 use ottla_storage::{LogSettings, Random, SeededRandom, Storage};
 use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::inspect::{Impact, InspectError, Problem, Summary, check, dump};
+use ottla_sweep::amount;
+use ottla_testing_internal::scratch_dir;
 
 use crate::fixture::{FIRST, build, build_with, contents, copy, files_of, open, settings, try_open};
 
@@ -42,7 +44,7 @@ fn flip(path: &Path, at: usize) {
 #[tokio::test]
 async fn a_sparse_index_is_no_problem() {
     for index_interval_bytes in [30_000, 1 << 20] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         build_with(dir.path(), LogSettings { index_interval_bytes, ..settings() }).await;
         assert_eq!(checked(dir.path()).1, [], "{index_interval_bytes}");
     }
@@ -50,7 +52,7 @@ async fn a_sparse_index_is_no_problem() {
 
 #[tokio::test]
 async fn a_whole_directory_passes_and_nothing_is_changed() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     build(dir.path()).await;
     let before = contents(dir.path());
     let (summary, problems) = checked(dir.path());
@@ -92,7 +94,7 @@ async fn a_whole_directory_passes_and_nothing_is_changed() {
 
 #[tokio::test]
 async fn a_running_broker_is_shown_and_not_checked() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     build(dir.path()).await;
     let store = open(dir.path());
     let refused = check(dir.path(), &mut |problem| panic!("{problem}")).unwrap_err();
@@ -113,10 +115,10 @@ async fn a_running_broker_is_shown_and_not_checked() {
 
 #[tokio::test]
 async fn a_killed_broker_has_a_whole_directory() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     build(dir.path()).await;
     let store = open(dir.path());
-    let copied = tempfile::tempdir().unwrap();
+    let copied = scratch_dir();
     crate::fixture::copy_running(dir.path(), copied.path());
     let before = contents(copied.path());
     assert_eq!(checked(copied.path()).1, []);
@@ -133,7 +135,7 @@ async fn a_killed_broker_has_a_whole_directory() {
 
 #[test]
 fn zeros_at_the_end_of_a_segment_are_shown_as_such() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let path = dir.path().join("00000000000000000000.log");
     let batch = crate::harness::batch("value", 1);
     for (last, shown) in [(0, "zeros"), (1, "damaged")] {
@@ -145,7 +147,7 @@ fn zeros_at_the_end_of_a_segment_are_shown_as_such() {
 
 #[tokio::test]
 async fn what_people_and_systems_put_there_is_no_problem() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     build(dir.path()).await;
     for name in ["lost+found", ".snapshot", "logs/lost+found", "wal/lost+found"] {
         fs::create_dir(dir.path().join(name)).unwrap();
@@ -179,7 +181,7 @@ async fn an_interrupted_first_start_is_whole() {
         fs::create_dir(dir.join("wal")).unwrap();
     };
     for interrupted in [journal, wal, directories] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         fs::write(dir.path().join("lock"), "").unwrap();
         interrupted(dir.path());
         let before = contents(dir.path());
@@ -193,7 +195,7 @@ async fn an_interrupted_first_start_is_whole() {
 /// not count as a first start: recovery would remove all segments.
 #[tokio::test]
 async fn a_directory_that_lost_its_parts_is_refused_and_left_alone() {
-    let whole = tempfile::tempdir().unwrap();
+    let whole = scratch_dir();
     build(whole.path()).await;
     for (lost, emptied, missing) in [
         (&["checkpoint", "wal"][..], &[][..], &["checkpoint", "wal"][..]),
@@ -203,7 +205,7 @@ async fn a_directory_that_lost_its_parts_is_refused_and_left_alone() {
         (&[], &["checkpoint"], &["checkpoint"]),
         (&[], &["checkpoint", "wal", "logs"], &["checkpoint"]),
     ] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         copy(whole.path(), dir.path());
         for part in lost.iter().chain(emptied) {
             fs::remove_dir_all(dir.path().join(part)).unwrap();
@@ -323,10 +325,10 @@ fn damages() -> Vec<(&'static str, Damage, Impact)> {
 
 #[tokio::test]
 async fn each_damage_is_found_and_its_impact_is_the_brokers() {
-    let whole = tempfile::tempdir().unwrap();
+    let whole = scratch_dir();
     build(whole.path()).await;
     for (name, damage, impact) in damages() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         copy(whole.path(), dir.path());
         damage(dir.path());
         let before = contents(dir.path());
@@ -347,7 +349,7 @@ async fn each_damage_is_found_and_its_impact_is_the_brokers() {
 
 #[tokio::test]
 async fn no_bytes_make_them_fail() {
-    let whole = tempfile::tempdir().unwrap();
+    let whole = scratch_dir();
     build(whole.path()).await;
     let random = SeededRandom::new(42);
     let below = |bound: usize| usize::try_from(random.next_u64() % bound.max(1) as u64).unwrap();
@@ -356,9 +358,9 @@ async fn no_bytes_make_them_fail() {
         .filter(|(_, bytes)| !bytes.is_empty())
         .map(|(path, _)| path)
         .collect();
-    let rounds: usize = std::env::var("OTTLA_INSPECTIONS").map_or(12, |count| count.parse().unwrap());
+    let rounds: usize = amount("OTTLA_INSPECTIONS", 4, 12);
     for round in 0..rounds {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         copy(whole.path(), dir.path());
         let path = &files[below(files.len())];
         let path = dir.path().join(path.strip_prefix(whole.path()).unwrap());
@@ -389,7 +391,7 @@ async fn no_bytes_make_them_fail() {
 
 #[test]
 fn what_is_no_data_directory_is_said_so() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let none = check(dir.path(), &mut |_| {}).unwrap_err();
     assert!(matches!(none, InspectError::NoDataDirectory { .. }), "{none}");
     let missing = check(&dir.path().join("none"), &mut |_| {}).unwrap_err();

@@ -7,6 +7,8 @@ use ottla_records::{BatchHeader, Outcome, ProducerInstance};
 use ottla_storage::{LogSettings, Storage};
 use ottla_storage_local::{LocalStorage, Options};
 use ottla_storage_tools::{inspect, repair::Repair};
+use ottla_sweep::sample_or_full;
+use ottla_testing_internal::scratch_dir;
 use tempfile::TempDir;
 
 use crate::fixture::{self, FIRST, SECOND, Writer, files_of, transactions};
@@ -30,7 +32,7 @@ fn open(dir: &Path) -> LocalStorage {
 
 /// Writes two logs, and then `later` plain batches. With 30 of these, the transactions are only in segments.
 async fn build(scripts: [&str; 2], later: i64) -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let store = open(dir.path());
     store.topics().create(conformance::topic(1, 2)).await.unwrap();
     let mut writer = Writer::new(&store);
@@ -121,8 +123,8 @@ async fn the_batches_alone_are_enough() {
 async fn lost_batches_and_markers_change_no_recorded_outcome() {
     let built = build([MIXED, ""], 30).await;
     let several = [vec![2, 3], vec![5, 6], vec![2, 5, 7, 9, 10, 12, 15], vec![7, 8, 9, 10]];
-    for lost in (0..13).map(|offset| vec![offset]).chain(several) {
-        let dir = tempfile::tempdir().unwrap();
+    for lost in (0..13).map(|offset| vec![offset]).chain(several).step_by(sample_or_full(3, 1)) {
+        let dir = scratch_dir();
         fixture::copy(built.path(), dir.path());
         lose(dir.path(), &lost);
         let left = Vec::from_iter(SEEN[0].iter().copied().filter(|it| !lost.contains(it)));

@@ -18,7 +18,7 @@ use ottla_storage_local::{
     },
 };
 use ottla_storage_tools::{inspect, repair::Repair};
-use ottla_testing_internal::{NOTHING, PowerCut, SimDisk};
+use ottla_testing_internal::{NOTHING, PowerCut, SimDisk, scratch_dir};
 use tempfile::TempDir;
 
 use crate::fixture::{
@@ -146,7 +146,7 @@ async fn secure(store: &LocalStorage) {
 }
 
 async fn stopped(is_secure: bool) -> (TempDir, Rows) {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let store = open(dir.path());
     fill(&store).await;
     if is_secure {
@@ -218,7 +218,7 @@ async fn a_bad_page_loses_only_its_own_rows() {
 
 #[test]
 fn a_database_without_checksums_and_list_keeps_its_topics() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v4"), dir.path());
     let before = Rows::in_dir(dir.path());
     for (report, after) in without_each_page(dir.path()) {
@@ -284,7 +284,7 @@ async fn an_outdated_database_grants_nothing_and_follows_the_list() {
 
 #[tokio::test]
 async fn the_commits_after_a_damaged_frame_are_kept() {
-    let (running, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (running, killed) = (scratch_dir(), scratch_dir());
     let store = open(running.path());
     fill(&store).await;
     secure(&store).await;
@@ -300,7 +300,7 @@ async fn the_commits_after_a_damaged_frame_are_kept() {
 
 #[tokio::test]
 async fn open_transactions_without_an_id_end_as_they_were_decided() {
-    let (running, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (running, killed) = (scratch_dir(), scratch_dir());
     let store = open(running.path());
     create(&store, 1, "orders", 2).await;
     let [first, second] = [1, 2].map(|id| store.open_log(LogId(id), settings()));
@@ -367,7 +367,7 @@ async fn a_start_writes_the_list_only_if_it_is_wrong() {
     {
         fs::write(&path, wrong).unwrap();
         open(dir.path()).close().await.unwrap();
-        let alone = tempfile::tempdir().unwrap();
+        let alone = scratch_dir();
         fs::copy(&path, alone.path().join("topics.list")).unwrap();
         let salvage = Salvage::read(alone.path(), &FoundLogs::new(), TimestampMs(1)).unwrap();
         assert_eq!(Rows::of(salvage.state()).listed(), before.listed());
@@ -376,7 +376,7 @@ async fn a_start_writes_the_list_only_if_it_is_wrong() {
 
 #[tokio::test]
 async fn deleted_topics_do_not_make_the_list_grow() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let store = open(dir.path());
     for number in 0..40 {
         let row = create(&store, number, "passing", 500).await;

@@ -13,6 +13,7 @@ use ottla_storage::{
     SeededRandom, Storage, SyncError, SystemClock,
 };
 use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{NOTHING, PATIENCE, PowerCut, SimDisk, eventually};
 use parking_lot::Mutex;
 
@@ -254,7 +255,9 @@ impl SmallStore {
 
 #[tokio::test]
 async fn the_limit_holds_with_default_segments_and_keeps_the_newest_records() {
-    for (logs, bypass_bytes) in [(1, None), (6, Some(1)), (20, None)] {
+    for (logs, bypass_bytes) in
+        [(1, None), (6, Some(1)), (20, None)].into_iter().step_by(sample_or_full(2, 1))
+    {
         let mut small = SmallStore::new(logs, &Options { bypass_bytes, ..limited() });
         for turn in 0..160 {
             // The first log gets half of the traffic.

@@ -12,6 +12,7 @@ use ottla_storage_bucket::{
     restore::RestoreError,
 };
 use ottla_storage_local::LocalStorage;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{FailingDisk, Failure};
 
 use super::{
@@ -27,9 +28,8 @@ fn with_any_object_missing_or_damaged_the_result_is_right_or_reported() {
         let moments = fill(&original.open());
         let keys = original.sim.keys();
         let newest_head = keys.iter().rfind(|key| key.starts_with("cuts/")).unwrap();
-        for (key, fault) in
-            keys.iter().flat_map(|key| ["missing", "flipped", "cut"].map(|fault| (key, fault)))
-        {
+        let cases = keys.iter().flat_map(|key| ["missing", "flipped", "cut"].map(|fault| (key, fault)));
+        for (key, fault) in cases.step_by(sample_or_full(4, 1)) {
             println!("{key} is {fault}");
             let (new, bytes) = (apart(&original), original.sim.object(key).unwrap());
             match fault {
@@ -136,7 +136,7 @@ fn an_interrupted_restore_cannot_start_and_can_be_repeated() {
         block_on(store.storage.security().mark_access(AccessMark::Open, IfMarked::Replace)).unwrap();
         let (_, expected) = fill(&store).pop().unwrap();
         let new = apart(&original);
-        for operation in 0.. {
+        for operation in (0..).step_by(sample_or_full(5, 1)) {
             // The broken disk also keeps the restore from removing its files, as a crash would.
             let disk = Arc::new(FailingDisk::new(new.disk.clone(), Failure::Broken, operation));
             let failing = Machine { disk, dir: new.dir.clone(), ..new.other() };

@@ -6,6 +6,7 @@ use ottla_records::{LogId, Offset};
 use ottla_simulator::simulate;
 use ottla_storage::{AppendError, Clock, LogSettings, Tiering};
 use ottla_storage_local::Sorting;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::SimDisk;
 
 use crate::harness::{Machine, Store, batch, pass_seconds};
@@ -68,7 +69,8 @@ fn value(number: usize) -> String {
 
 #[test]
 fn topics_outgrow_the_disk_without_a_refused_write() {
-    for (logs, sorting) in [(1, Sorting::ByLoad), (20, Sorting::ByLoad), (3, Sorting::Never)] {
+    let cases = [(1, Sorting::ByLoad), (20, Sorting::ByLoad), (3, Sorting::Never)];
+    for &(logs, sorting) in sample_or_full(&cases[..1], &cases) {
         simulate(1, move |seed| {
             let mut small = SmallStore::open(seed, logs, None, sorting);
             assert_eq!(small.write(2 * RECORDS_PER_DISK), Ok(()), "{logs} logs");
@@ -81,7 +83,7 @@ fn topics_outgrow_the_disk_without_a_refused_write() {
 
 #[test]
 fn a_disk_that_an_outage_has_filled_recovers_with_all_records() {
-    for percent in [None, Some(75)] {
+    for percent in sample_or_full(vec![None], vec![None, Some(75)]) {
         simulate(1, move |seed| {
             let mut small = SmallStore::open(seed, 3, percent, Sorting::ByLoad);
             let untiered = small.store.create(9);

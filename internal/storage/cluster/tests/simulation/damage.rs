@@ -15,6 +15,7 @@ use ottla_storage_cluster::{
     objects::{ObjectError, Objects, Revision},
 };
 use ottla_storage_sim::{SimCluster, SimHost};
+use ottla_sweep::sample_or_full;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -151,7 +152,7 @@ async fn a_damaged_log_does_not_fill_the_index_of_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repair_gives_up_exactly_the_offsets_that_it_names() {
-    for case in 0..12 {
+    for case in (0..12).step_by(sample_or_full(5, 1)) {
         let (cluster, topic) = cluster(1).await;
         let cluster = if case < 6 { cluster } else { cluster.without_bucket() };
         let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);

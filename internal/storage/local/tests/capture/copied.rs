@@ -12,6 +12,7 @@ use ottla_storage_local::{
     capture::{Capture, CaptureError, Captured, Moment, Since, StateCopy},
     formats::state::{AdoptingDb, GroupPart, ReadOnlyStateDb},
 };
+use ottla_testing_internal::scratch_dir;
 use tempfile::TempDir;
 
 use crate::fixture::{self, Writer};
@@ -27,7 +28,7 @@ pub struct Original {
 /// Runs a test in simulated time, after a first base.
 pub fn check(options: &Options, test: impl Fn(&Original, &mut Copied) + Sync) {
     ottla_simulator::simulate(2, |_| {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         let store = fixture::try_open_with(dir.path(), options).unwrap();
         let logs = [1, 2].map(|number| {
             let row = wait(store.topics().create(conformance::topic(number, 1))).unwrap();
@@ -115,7 +116,7 @@ impl Copied {
 
     /// Builds the database, and returns its committed offsets.
     pub fn offsets(&self) -> io::Result<Vec<i64>> {
-        let dir = tempfile::tempdir()?;
+        let dir = scratch_dir();
         let (path, mut offsets) = (dir.path().join("copy"), Vec::new());
         let mut copy = StateCopy::create(&path)?;
         copy.apply(&self.pages)?;

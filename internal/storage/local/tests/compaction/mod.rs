@@ -5,17 +5,18 @@ use crate::harness::{self, settle, simulated};
 mod model;
 mod tools;
 
-use std::{env, ops::Range, path::Path, sync::Arc, time::Duration};
+use std::{ops::Range, path::Path, sync::Arc, time::Duration};
 
 use model::{EAGER, HOUR, Model, ROOT, Running, last, values};
 use ottla_conformance as conformance;
 use ottla_records::Offset;
 use ottla_storage::{Compaction, Disk, Log, LogSettings, ManualClock, ReadRequest, TimeQuery};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PATIENCE, PowerCut, SimDisk, within};
 use tokio::time::sleep;
 
-fn seeds(default: u64) -> Range<u64> {
-    0..env::var("OTTLA_COMPACTION_SEEDS").map_or(default, |it| it.parse().unwrap())
+fn seeds(full: u64) -> Range<u64> {
+    0..amount("OTTLA_COMPACTION_SEEDS", 1, full)
 }
 
 /// A log that was not cleaned yet.
@@ -122,7 +123,7 @@ async fn a_power_cut_or_a_kill_at_any_step_loses_no_value_and_revives_none() {
         model.committed = committed;
         let record = disk.record();
         assert!(record.ops().len() > first + 100);
-        for at in first..=record.ops().len() {
+        for at in (first..=record.ops().len()).step_by(sample_or_full(11, 1)) {
             let cut = |record, at, seed| {
                 SimDisk::from_image(PowerCut::new(record, at, NOTHING).image(Path::new(ROOT), seed))
             };

@@ -24,7 +24,8 @@ use ottla_storage_tools::{
     inspect::{self, Impact},
     repair::Repair,
 };
-use ottla_testing_internal::{PATIENCE, SimDisk, within};
+use ottla_sweep::sample_or_full;
+use ottla_testing_internal::{PATIENCE, SimDisk, scratch_dir, within};
 use tempfile::TempDir;
 
 use super::{
@@ -112,7 +113,9 @@ async fn a_seal_shows_every_wrong_offset_and_length() {
     let all = read_batches(copy_of(&sealed()).path()).await;
     let (name, mut at) = (longest_sealed(), 0);
     let headers = headers(&sealed().join(&name));
-    for (number, header) in headers.iter().enumerate().filter(|(_, it)| it.record_count > 0).take(4) {
+    for (number, header) in
+        headers.iter().enumerate().filter(|(_, it)| it.record_count > 0).take(sample_or_full(1, 4))
+    {
         let length = header.length + headers.get(number + 1).map_or(1, |next| next.length);
         let moved = |by| BatchHeader { base_offset: header.base_offset.plus(by), ..*header };
         for wrong in [moved(-1), moved(1), BatchHeader { length, ..*header }] {
@@ -209,8 +212,8 @@ async fn a_checkpoint_from_before_a_cleaning_is_refused_and_repaired() {
     {
         // The write-ahead log keeps all batches.
         let options = &Options { wal_file_bytes: 1 << 20, wal_max: Some(8 << 20), ..options() };
-        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(3));
-        let (checkpoint, older) = (dir.path().join("checkpoint"), tempfile::tempdir().unwrap());
+        let (dir, mut model) = (scratch_dir(), Model::new(3));
+        let (checkpoint, older) = (dir.path().join("checkpoint"), scratch_dir());
         fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
         let mut it = open_with(dir.path(), options);
         it.log.set_settings(LogSettings { segment_bytes: first_bytes, ..settings(None) });
@@ -300,6 +303,7 @@ async fn a_swap_may_be_interrupted_at_any_step() {
     it.reach(&model, &last(&model.committed)).await;
     it.store.close();
     let (record, mut seen) = (disk.record(), Vec::new());
+    let step = sample_or_full(5, 1);
     for at in 0..record.ops().len() {
         let killed = SimDisk::after_kill(&record, at, 0);
         let mut names = killed.list(Path::new("/data/logs/1")).unwrap_or_default();
@@ -312,7 +316,10 @@ async fn a_swap_may_be_interrupted_at_any_step() {
             continue;
         }
         seen.push(names);
-        let (dir, copy) = (export(&killed), tempfile::tempdir().unwrap());
+        if !seen.len().is_multiple_of(step) {
+            continue;
+        }
+        let (dir, copy) = (export(&killed), scratch_dir());
         assert_eq!((impacts(dir.path()), repair(dir.path())), (vec![], false));
         let shown = dump(dir.path());
         assert!(!shown.contains("unknown") && !shown.contains("expected"), "{shown}");
@@ -341,7 +348,7 @@ async fn a_backup_follows_batches_that_bypass_the_wal_while_the_cleaner_works() 
 async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
     // Smaller files would be reused before they are copied.
     let options = &Options { bypass_bytes, wal_file_bytes: 1 << 20, wal_max: Some(8 << 20), ..options() };
-    let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(9));
+    let (dir, mut model) = (scratch_dir(), Model::new(9));
     fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
     let mut it = open_with(dir.path(), options);
     model.write(&mut it, 40).await;
@@ -349,7 +356,7 @@ async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
     assert!(within(PATIENCE, async || dir.path().join(format!("logs/1/{:020}.cleaned", 0)).exists()).await);
     for _ in seeds(2) {
         model.write(&mut it, 5).await;
-        let (copy, before) = (tempfile::tempdir().unwrap(), it.log.bounds().high_watermark);
+        let (copy, before) = (scratch_dir(), it.log.bounds().high_watermark);
         let (from, to) = (dir.path().to_owned(), copy.path().to_owned());
         let copying = thread::spawn(move || backup(&from, &to));
         // Without a limit, each backup would make the next one slower.
@@ -403,14 +410,14 @@ fn longest_sealed() -> PathBuf {
 }
 
 fn copy_of(dir: &Path) -> TempDir {
-    let copy = tempfile::tempdir().unwrap();
+    let copy = scratch_dir();
     fixture::copy(dir, copy.path());
     copy
 }
 
 /// A data directory with the files of a simulated disk.
 fn export(disk: &SimDisk) -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
     for part in ["wal", "checkpoint", "logs/1"] {
         let (from, to) = (Path::new(ROOT).join(part), dir.path().join(part));

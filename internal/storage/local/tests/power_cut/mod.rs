@@ -18,6 +18,7 @@ use std::sync::{
 use load::{Load, load_with};
 use ottla_storage::{Random, SeededRandom};
 use ottla_storage_local::{Options, Sorting};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{Forgets, NOTHING};
 use verify::try_cut;
 
@@ -95,10 +96,10 @@ fn a_power_cut_only_shortens_a_buffered_log_with_sealed_files() {
     cut_at_random(&Options { sorting: Sorting::Random, ..load::buffered() }, 1);
 }
 
-fn cut_at_random(options: &Options, usual_seeds: u64) {
+fn cut_at_random(options: &Options, full_seeds: u64) {
     let (seeds, images) = match std::env::var("OTTLA_POWER_CUTS") {
         Ok(count) => (count.parse::<u64>().unwrap().div_ceil(100), 100),
-        Err(_) => (usual_seeds, 15),
+        Err(_) => sample_or_full((1, 6), (full_seeds, 15)),
     };
     for seed in 0..seeds {
         // The files of a few logs are synced one by one, those of many logs all at once.

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use ottla_simulator::simulate;
 use ottla_storage_local::Sorting;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
 
 use super::{
@@ -64,7 +65,7 @@ fn each_forgotten_sync_is_noticed() {
 #[test]
 fn each_forgotten_sync_of_a_run_is_noticed() {
     let loads = [load_without_checkpoints(bypassing())];
-    assert_eq!(try_images(&loads, 200, 7, NOTHING, true), [""; 0]);
+    assert_eq!(try_images(&loads, sample_or_full(20, 200), 7, NOTHING, true), [""; 0]);
     let of_runs = ["segment", "index", "of a log", "a record"];
     for (what, forgets) in PLANTED.iter().filter(|(what, _)| of_runs.iter().any(|it| what.contains(it))) {
         let failures = try_images(&loads, IMAGES, 7, forgets, true);

@@ -6,6 +6,7 @@ use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, OffsetRow, Storage};
 use ottla_storage_local::Options;
 use ottla_storage_tools::repair::Repair;
+use ottla_testing_internal::scratch_dir;
 
 use super::{
     files::{change, wal_records},
@@ -102,7 +103,7 @@ async fn a_producer_goes_on_after_its_lost_batches() {
 /// The checkpoint knows the first of two lost batches, but not the second.
 #[tokio::test]
 async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches() {
-    let (running, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (running, dir) = (scratch_dir(), scratch_dir());
     build(running.path()).await;
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
     for number in [BATCHES, BATCHES + 1] {
@@ -137,7 +138,7 @@ async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches()
 /// An old checkpoint knows the producer, and its later batches have been deleted since.
 #[tokio::test]
 async fn a_producer_goes_on_after_its_deleted_batches() {
-    let (dir, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (dir, old) = (scratch_dir(), scratch_dir());
     build(dir.path()).await;
     copy(&dir.path().join("checkpoint"), old.path());
     let options = Options { wal_max: Some(512 << 10), ..fixture::options() };

@@ -12,7 +12,7 @@ use ottla_records::Batches;
 use ottla_storage::{Log, Storage};
 use ottla_storage_local::LocalStorage;
 use ottla_storage_tools::{inspect, repair::Repair};
-use ottla_testing_internal::PATIENCE;
+use ottla_testing_internal::{PATIENCE, scratch_dir};
 use tempfile::TempDir;
 
 use super::files::{BLOCK, active, checkpoint, frames, wal_records};
@@ -40,7 +40,7 @@ impl Killed {
 
     /// At least this many entries are in the files of the write-ahead log that a start reads.
     pub async fn with_records(wanted: u64) -> Self {
-        let running = tempfile::tempdir().unwrap();
+        let running = scratch_dir();
         build(running.path()).await;
         let store = open(running.path());
         let [first, second] = logs(&store);
@@ -52,7 +52,7 @@ impl Killed {
                 writer.write(&second, plain(number)).await;
                 number += 1;
             }
-            let dir = tempfile::tempdir().unwrap();
+            let dir = scratch_dir();
             // A checkpoint may be due.
             tokio::time::sleep(Duration::from_millis(50)).await;
             fixture::copy_running(running.path(), dir.path());
@@ -76,7 +76,7 @@ impl Killed {
     }
 
     pub fn copy(&self) -> TempDir {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         copy(self.dir.path(), dir.path());
         dir
     }

@@ -8,6 +8,7 @@ use ottla_records::{BatchBuilder, LogId, NewRecord, TimestampMs, TopicId};
 use ottla_storage::{NewTopic, Storage};
 use ottla_storage_local::Options;
 use ottla_storage_tools::{inspect, repair::Repair};
+use ottla_testing_internal::scratch_dir;
 
 use super::{
     files::{BLOCK, WalRecord, active, change, checkpoint, frames, span, wal_records},
@@ -124,7 +125,7 @@ async fn a_damaged_checkpoint_loses_no_record() {
 
 #[tokio::test]
 async fn the_padding_of_the_last_segment_is_no_damage_without_a_checkpoint() {
-    let (killed, dir) = (Killed::new().await, tempfile::tempdir().unwrap());
+    let (killed, dir) = (Killed::new().await, scratch_dir());
     let damage = |dir: &Path| {
         let last = files_of(dir, FIRST, "log").pop().unwrap();
         change(&last, |bytes| bytes.extend([0; 5000]));
@@ -210,7 +211,7 @@ async fn damaged_segments_keep_their_other_records() {
 async fn an_interrupted_write_is_not_listed_as_lost() {
     // Without checkpoints, no file is reused and the last write can pass for an interrupted one.
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..fixture::options() };
-    let (running, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (running, dir) = (scratch_dir(), scratch_dir());
     build(running.path()).await;
     let store = try_open_with(running.path(), &options).unwrap();
     let ([first, _], mut writer) = (logs(&store), Writer::new(&store));

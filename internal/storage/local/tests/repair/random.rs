@@ -10,6 +10,7 @@ use ottla_storage_tools::{
     inspect::{self, Impact, Problem},
     repair::Repair,
 };
+use ottla_sweep::amount;
 
 use super::{
     files::{change, wal_records},
@@ -21,7 +22,7 @@ use crate::fixture::{contents, try_open};
 #[tokio::test]
 async fn random_damage_can_be_repaired() {
     let killed = Killed::with_records(33).await;
-    let count = std::env::var("OTTLA_REPAIRS").map_or(4, |count| count.parse().unwrap());
+    let count = amount("OTTLA_REPAIRS", 2, 4);
     for seed in 0..count {
         let random = SeededRandom::new(seed);
         let dir = killed.copy();

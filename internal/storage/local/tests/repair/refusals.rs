@@ -8,6 +8,7 @@ use ottla_storage_tools::{
     offline::StoredData,
     repair::{Repair, RepairError},
 };
+use ottla_testing_internal::scratch_dir;
 
 use super::{
     files::{change, checkpoint},
@@ -18,7 +19,7 @@ use crate::fixture::{FIRST, Writer, build, contents, files_of, open, plain};
 /// The rows of the topics may have been only in the journal of the state database.
 #[tokio::test]
 async fn a_used_state_database_alone_is_not_taken_for_a_new_directory() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let store = open(dir.path());
     store.topics().cluster_id("a-cluster").await.unwrap();
     store.close().await.unwrap();
@@ -58,14 +59,14 @@ async fn a_directory_that_needs_no_repair_stays_as_it_is() {
     assert!(!repair.is_needed(), "{repair}");
     assert_eq!(repair.apply().unwrap(), None);
     assert_eq!(contents(dir.path()), before);
-    let new = tempfile::tempdir().unwrap();
+    let new = scratch_dir();
     open(new.path()).close().await.unwrap();
     assert!(!Repair::plan(new.path()).unwrap().is_needed());
 }
 
 #[tokio::test]
 async fn some_directories_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = scratch_dir();
     let refused = |dir: &Path| Repair::plan(dir).unwrap_err();
     assert!(matches!(refused(dir.path()), RepairError::Inspect(InspectError::NoDataDirectory { .. })));
     build(dir.path()).await;

@@ -9,6 +9,7 @@ use ottla_storage::{
     SeededRandom, Stamp, Storage, SystemClock,
 };
 use ottla_storage_local::{Environment, LocalStorage, Options, Sorting};
+use ottla_sweep::sample_or_full;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
@@ -297,7 +298,9 @@ fn sorting_does_not_fill_a_nearly_full_disk() {
 
 #[test]
 fn a_full_disk_frees_deleted_records_although_each_file_has_others() {
-    for (deletes_topics, restarts) in [(true, false), (true, true), (false, false), (false, true)] {
+    for (deletes_topics, restarts) in
+        [(true, false), (true, true), (false, false), (false, true)].into_iter().step_by(sample_or_full(3, 1))
+    {
         simulated(async || {
             let mut busy = BusyStore::new(100, &options()).await;
             busy.produce(200).await;

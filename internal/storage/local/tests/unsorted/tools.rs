@@ -28,7 +28,8 @@ use ottla_storage_tools::{
     repair::Repair,
     restore,
 };
-use ottla_testing_internal::eventually;
+use ottla_sweep::sample_or_full;
+use ottla_testing_internal::{eventually, scratch_dir};
 use tempfile::TempDir;
 
 use crate::fixture::{self, Writer, plain, transactions};
@@ -116,7 +117,7 @@ struct Trial {
 
 impl Trial {
     fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = scratch_dir();
         fixture::copy(&golden("unsorted"), dir.path());
         Self { content: exported(dir.path()), dir }
     }
@@ -181,7 +182,7 @@ fn flip(path: &Path, at: u32) {
 #[tokio::test]
 async fn the_golden_directory_is_shown_read_copied_and_sorted() {
     assert_eq!(dumped(&golden("unsorted")), fs::read_to_string(golden("unsorted.txt")).unwrap());
-    let (trial, copies) = (Trial::new(), tempfile::tempdir().unwrap());
+    let (trial, copies) = (Trial::new(), scratch_dir());
     let summary = inspect::check(trial.dir.path(), &mut |_| {}).unwrap();
     assert_eq!((summary.unsorted, summary.unknown_files), (trial.batches().len() as u64, 0));
     (88..100).for_each(|offset| assert_eq!(trial.content[&(LOGS[1], offset)][16..], plain(offset)[16..]));
@@ -194,12 +195,14 @@ async fn the_golden_directory_is_shown_read_copied_and_sorted() {
 #[tokio::test]
 async fn a_damaged_batch_is_found_and_is_the_only_loss() {
     // The first, a middle and the last batch of a log, an abort marker, and a commit marker.
-    for (log, offset) in [(1, 88), (2, 93), (2, 99), (3, 9), (3, 11)] {
+    for (log, offset) in
+        [(1, 88), (2, 93), (2, 99), (3, 9), (3, 11)].into_iter().step_by(sample_or_full(2, 1))
+    {
         let mut trial = Trial::new();
         let (batch, file, _) = trial.find(log, offset);
         flip(&file, batch.at + batch.len - 1);
         let what = format!("offsets {offset} to {offset} of orders-{} are damaged", log - 1);
-        let refused = backup(trial.dir.path(), tempfile::tempdir().unwrap().path()).unwrap_err().to_string();
+        let refused = backup(trial.dir.path(), scratch_dir().path()).unwrap_err().to_string();
         assert!(refused.contains(&what), "{refused}");
         let problem = Problem { path: file, at: Some(batch.at.into()), what, impact: Impact::Unreadable };
         assert_eq!(problems(trial.dir.path()), [problem]);
@@ -216,7 +219,7 @@ async fn a_missing_file_loses_only_its_batches_and_a_second_repair_nothing() {
     let lost = Vec::from_iter(trial.batches().into_iter().filter(|it| it.1 == file).map(|it| it.0));
     fs::remove_file(&file).unwrap();
     assert_eq!(problems(trial.dir.path())[0].impact, Impact::RefusesStart);
-    let refused = backup(trial.dir.path(), tempfile::tempdir().unwrap().path()).unwrap_err().to_string();
+    let refused = backup(trial.dir.path(), scratch_dir().path()).unwrap_err().to_string();
     assert!(refused.contains(&format!("{}: it is missing", file.display())), "{refused}");
     trial.repair(&lost, 1);
     fs::remove_dir_all(trial.dir.path().join("checkpoint")).unwrap();
@@ -265,8 +268,8 @@ async fn a_backup_is_whole_while_the_broker_seals_and_sorts() {
         let trial = Trial::new();
         let (store, [log, ..]) = open(trial.dir.path(), sorting);
         let (mut writer, mut end) = (Writer::new(&store), 100);
-        for _ in 0..4 {
-            let (copy, acknowledged) = (tempfile::tempdir().unwrap(), end);
+        for _ in 0..sample_or_full(1, 4) {
+            let (copy, acknowledged) = (scratch_dir(), end);
             let [from, to] = [&trial.dir, &copy].map(|dir| dir.path().to_path_buf());
             let copying = thread::spawn(move || backup(&from, &to));
             while !copying.is_finished() {

@@ -19,6 +19,7 @@ use ottla_storage_local::{
     Environment, KnownLogs, LogStore, Options,
     formats::{checkpoint::Checkpoints, repair_swap, wal},
 };
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{FailingDisk, Failure, Image, NOTHING, PowerCut, SimDisk};
 
 use super::{Partition, RepairError, StorePlan, Topics, unusable};
@@ -163,7 +164,7 @@ fn check_failures(damaged: &Image) {
     repair(&disk);
     let expected = files(&disk.image());
     for failure in [Failure::Full(1), Failure::Broken, Failure::Unreadable(1), Failure::UnsyncedAsFull] {
-        for at in 0.. {
+        for at in (0..).step_by(sample_or_full(7, 1)) {
             let disk = SimDisk::from_image(damaged.clone());
             let failing = FailingDisk::new(Arc::new(disk.clone()), failure, at);
             let result = try_repair(&(Arc::new(failing.clone()) as Arc<dyn Disk>));
@@ -196,7 +197,7 @@ fn check_interruptions(damaged: Image, replaced: &str) {
     let (expected, record) = (files(&disk.image()), disk.record());
     assert!(expected.keys().any(|path| path.starts_with(replaced)));
     assert!(record.ops().len() > 50);
-    for at in 0..record.ops().len() {
+    for at in (0..record.ops().len()).step_by(sample_or_full(7, 1)) {
         for seed in 0..4 {
             let image = PowerCut::new(&record, at, NOTHING).image(Path::new(ROOT), seed);
             let after_cut = SimDisk::from_image(image);

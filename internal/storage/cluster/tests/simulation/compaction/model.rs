@@ -6,6 +6,7 @@ use ottla_records::{BatchBuilder, Compression, Offset, Outcome, ProducerInstance
 use ottla_storage::{Compaction, Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{Faults, SimCluster};
+use ottla_sweep::amount;
 use ottla_testing_internal::within;
 use tokio::time::sleep;
 
@@ -34,7 +35,7 @@ struct Run {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_value_of_every_key_survives() {
-    let seeds = std::env::var("OTTLA_COMPACTION_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
+    let seeds = amount("OTTLA_COMPACTION_SEEDS", 1, 2);
     for seed in 0..seeds {
         println!("seed {seed}");
         let cluster = SimCluster::new(seed);

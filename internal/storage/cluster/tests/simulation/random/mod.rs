@@ -29,6 +29,7 @@ use ottla_lean::SortedSet;
 use ottla_storage::{Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::within;
 use parking_lot::Mutex;
 use tokio::{
@@ -230,10 +231,11 @@ fn random_runs_have_no_anomalies() {
 
 #[test]
 fn a_seed_repeats_its_run() {
-    for seed in 0..2 {
-        assert_eq!(run(seed, None), run(seed, None));
+    let histories = [0, 1].map(|seed| run(seed, None));
+    for (seed, history) in (0..sample_or_full(1, 2)).zip(&histories) {
+        assert_eq!(run(seed, None), *history);
     }
-    assert_ne!(run(0, None), run(1, None));
+    assert_ne!(histories[0], histories[1]);
 }
 
 #[test]
@@ -251,7 +253,7 @@ fn the_checker_catches_a_broken_database() {
         (Flaw::MarkerLost, 0, &[Hanging]),
         (Flaw::NoChecksum, 1, &[Damage]),
     ];
-    for (flaw, first, anomalies) in expected {
+    for (flaw, first, anomalies) in expected.into_iter().step_by(sample_or_full(3, 1)) {
         let mut found = SortedSet::new();
         let is_caught = (first..first + 300).any(|seed| {
             found.extend(run(seed, Some(flaw)).anomalies.into_keys());

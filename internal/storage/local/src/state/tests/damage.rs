@@ -3,6 +3,7 @@
 use std::os::unix::fs::FileExt;
 
 use ottla_storage::{Random, SchemaStore, SeededRandom};
+use ottla_sweep::sample_or_full;
 
 use super::*;
 use crate::state::pages::seal::{PAGE, SEAL};
@@ -279,9 +280,10 @@ fn spills_rollbacks_and_checkpoints_raise_no_alarm() {
             _ => (put, true),
         }
     };
+    let rounds = sample_or_full(25, 100);
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            for _ in 0..100 {
+            for _ in 0..rounds {
                 let requests = [(); 5].map(|()| statement()).map(|(sql, is_ok)| (execute(&db, sql), is_ok));
                 requests.into_iter().for_each(|(answer, is_ok)| assert_eq!(run(answer).is_ok(), is_ok));
             }
