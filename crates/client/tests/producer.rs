@@ -444,8 +444,12 @@ fn reported_outcomes_match_the_log_during_random_faults() {
     let mut counts = [0; 3];
     for (partition, fates) in (0..).zip(&fates) {
         let written = values(&cluster, partition);
+        let mut places_of = BTreeMap::<&String, Vec<usize>>::new();
+        for (at, value) in written.iter().enumerate() {
+            places_of.entry(value).or_default().push(at);
+        }
         for (value, fate) in fates {
-            let places: Vec<usize> = (0..written.len()).filter(|at| written[*at] == *value).collect();
+            let places = places_of.remove(value).unwrap_or_default();
             match fate {
                 Ok(offset) => {
                     counts[0] += 1;

@@ -13,6 +13,7 @@ use ottla_protocol::{
         produce::ProduceRequest,
     },
 };
+use ottla_sweep::sample_or_full;
 
 use crate::{
     checks::flat,
@@ -40,7 +41,7 @@ fn truncated_messages_and_additional_bytes_are_refused() {
                 let bytes = Bytes::from(value::encode(schema, &value, version).unwrap());
                 // Inside long records, the exact position of a cut does not matter.
                 let cuts = (0..bytes.len()).filter(|cut| *cut < 1500 || cut % 97 == 0);
-                for cut in cuts {
+                for cut in cuts.step_by(sample_or_full(7, 1)) {
                     let result = (case.ours)(&bytes.slice(..cut), version, version);
                     assert!(matches!(result, Err(Failure::Decode(_))), "{} v{version} at {cut}", case.name);
                 }

@@ -20,6 +20,7 @@ use ottla_protocol::{
         sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse},
     },
 };
+use ottla_sweep::sample_or_full;
 
 use crate::{
     allocations::peak_bytes,
@@ -51,7 +52,7 @@ fn lengths_and_counts_anywhere_allocate_no_more_than_the_bytes_can_fill() {
             let value = value::random(&SCHEMAS[case.name], version, &mut Random(5));
             let head = case.head(version);
             let bytes = [&head[..], &value::encode(&SCHEMAS[case.name], &value, version).unwrap()].concat();
-            for at in head.len()..bytes.len().min(150) {
+            for at in (head.len()..bytes.len().min(150)).step_by(sample_or_full(11, 1)) {
                 for number in [&[0x7f, 0xff, 0xff, 0xff][..], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[0x7f, 0xff]]
                 {
                     let mut hostile = bytes.clone();

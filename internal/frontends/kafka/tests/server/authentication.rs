@@ -186,6 +186,7 @@ fn nothing_else_is_served_before_the_client_is_known() {
 fn a_session_ends_unless_its_user_authenticates_again() {
     let broker = broker_with(Some(Duration::from_millis(2000)));
     let mut client = broker.client();
+    let pause = || std::thread::park_timeout(Duration::from_millis(20));
     let authenticate = |client: &mut TestClient, message: &[u8]| {
         assert_eq!(shake(client, 1, "PLAIN"), ErrorCode::NONE);
         let answer = send(client, 2, message);
@@ -195,10 +196,12 @@ fn a_session_ends_unless_its_user_authenticates_again() {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(1000) {
         assert!(is_served(&mut client));
+        pause();
     }
     assert_eq!(authenticate(&mut client, b"\0alice\0secret"), (ErrorCode::NONE, 2000));
     while begun.elapsed() < Duration::from_millis(2100) {
         assert!(is_served(&mut client), "the second session lasts longer");
+        pause();
     }
     let other = authenticate(&mut client, b"\0bob\0hidden");
     assert_eq!(other.0, ErrorCode::SASL_AUTHENTICATION_FAILED, "the user of a session cannot change");
@@ -213,6 +216,7 @@ fn a_session_ends_unless_its_user_authenticates_again() {
             assert!(begun.elapsed() >= Duration::from_millis(1500));
             return;
         }
+        pause();
     }
     panic!("the session has no end");
 }

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 
 use ottla_fuzz_checks::connections::{OPEN, RAW_TLS, SASL, SASL_IN_TLS, check_connection};
 use ottla_fuzz_checks::corpus::{check_seed, replay};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::Authority;
 
 fn sized(bytes: &[u8]) -> Vec<u8> {
@@ -55,7 +56,8 @@ fn seeds_of_connections_can_stop_anywhere() {
             seed[1] = piece;
             assert_eq!(check_connection(&seed), responses, "{name} in pieces of {piece}");
         }
-        assert!((0..seed.len()).all(|end| check_connection(&seed[..end]) <= responses), "{name}");
+        let mut ends = (0..seed.len()).step_by(sample_or_full(7, 1));
+        assert!(ends.all(|end| check_connection(&seed[..end]) <= responses), "{name}");
     }
     assert!(replay("connections", |input| _ = check_connection(input)) >= seeds().len());
 }

@@ -19,6 +19,7 @@ use ottla_records::{
 };
 use ottla_storage::{Produced, Stamp};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
@@ -304,7 +305,7 @@ fn fetch_each_partition(client: &mut TestClient, version: i16, count: i32) -> us
 #[test]
 fn every_partition_is_served_eventually() {
     // The records are larger than the memory for responses, which is a quarter of this budget.
-    for (memory, partitions) in [("32MiB", 12), ("128MiB", 40)] {
+    for (memory, partitions) in [("32MiB", 12), ("128MiB", 40)].into_iter().take(sample_or_full(1, 2)) {
         let broker = TestBroker::start(&[&format!("memory.budget={memory}")]);
         let mut client = broker.client();
         let topic = create(&mut client, "a", partitions);

@@ -27,6 +27,7 @@ use ottla_protocol::{
     },
 };
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
 use self::table::{FREE, entries};
@@ -214,7 +215,8 @@ fn each_permission_counts_in_every_version() {
     let mut sessions = UserSessions::new();
     for entry in entries() {
         let all: Vec<Need> = entry.needs.iter().map(|(need, _)| *need).collect();
-        for version in versions(entry) {
+        // A sample has only the newest version.
+        for version in versions(entry).skip(sample_or_full(versions(entry).count() - 1, 0)) {
             let mut ask = |needs: &[Need]| {
                 let topic = sessions.restore();
                 sessions.grant(needs);

@@ -6,6 +6,7 @@ use ottla_mqtt::MqttConfig;
 use ottla_simulator::simulate;
 use ottla_storage::{Random, SeededRandom};
 use ottla_storage_local::Options;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{Forgets, MachineImage, NOTHING, Op, Setup, SimMachine, TestBroker};
 
 use crate::{
@@ -91,9 +92,8 @@ fn cut_at_each_step(
 #[test]
 fn a_power_cut_at_any_step_neither_loses_nor_repeats() {
     simulate(1, |seed| {
-        for (filter, qos, checkpoint_ms) in
-            [("n/#", 2, 60_000), ("n/#", 2, 1), ("$share/g/n/#", 2, 1), ("n/#", 1, 1)]
-        {
+        let cases = [("n/#", 2, 60_000), ("n/#", 2, 1), ("$share/g/n/#", 2, 1), ("n/#", 1, 1)];
+        for &(filter, qos, checkpoint_ms) in sample_or_full(&cases[1..2], &cases) {
             let steps = cut_at_each_step(Device::new(5, filter, qos), checkpoint_ms, seed, NOTHING);
             assert!(
                 steps.as_ref().is_ok_and(|steps| *steps >= 3),

@@ -7,6 +7,7 @@ use ottla_mqtt::MqttConfig;
 use ottla_mqtt_protocol::names;
 use ottla_storage::{Random, SeededRandom};
 use ottla_storage_local::Options;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker, eventually};
 
 use crate::{
@@ -58,7 +59,7 @@ fn drain(broker: &TestBroker, id: &str) -> Vec<String> {
 
 #[test]
 fn random_absences_and_restarts_neither_lose_nor_repeat() {
-    for seed in ottla_simulator::seeds(2) {
+    for seed in ottla_simulator::seeds(sample_or_full(1, 2)) {
         let (random, dir) = (SeededRandom::new(seed), tempfile::tempdir().unwrap());
         let below = |end: usize| random.next_u64() as usize % end;
         let start = || TestBroker::in_directory_with(dir.path(), &with_checkpoints([1, 60_000][below(2)]));
@@ -122,7 +123,7 @@ fn a_power_cut_at_any_step_loses_no_message_of_an_absent_session() {
         recording.steps().into_iter().filter_map(|step| Some((step, recording.mark_before(step)?))),
     );
     assert!(steps.len() >= 6);
-    for (step, count) in steps {
+    for (step, count) in steps.into_iter().step_by(sample_or_full(4, 1)) {
         let machine = SimMachine::start(recording.cut(step, 0, NOTHING), &options, &setup(&[]));
         for id in ["away", "visits"] {
             let got = drain(machine.broker(), id);

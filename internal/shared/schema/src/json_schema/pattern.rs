@@ -311,7 +311,7 @@ mod tests {
             format!("({first}{}{second}){count}", random.choice(["", "", "|"]).unwrap())
         }
         let mut random = fastrand::Rng::with_seed(1);
-        for case in 0..600 {
+        for case in 0..ottla_sweep::sample_or_full(120, 600) {
             let source = source(&mut random, 1 + case % 3);
             // The second forms use the outcomes that earlier starts have recorded.
             let forms = [["^X$", "(?=^X$)", "(?<=^X$)"], ["bXa", "(?=Xa)(?<=b)", "(?<=bX)a"]];

@@ -1,6 +1,7 @@
 //! Registering JSON Schemas: checks, identity, compatibility and validation. The tables write `'` for `"`.
 
 use ottla_schema::{Definition, Direction, Format, Import, Steps, TooCostly};
+use ottla_sweep::sample_or_full;
 
 use crate::protobuf_schemas::{check_change, refused};
 
@@ -177,7 +178,8 @@ fn ordinary_patterns_that_backtrack_judge_long_strings() {
         (r"^(?!.*\s+$)(?!.*<.*>).*$", "a < b ", "x"),
         (r"(\w+) \1", "a", ".b b"),
     ] {
-        let (schema, text) = (parse(&format!("'pattern':{pattern:?}")), repeated.repeat(5000));
+        let (schema, text) =
+            (parse(&format!("'pattern':{pattern:?}")), repeated.repeat(sample_or_full(1000, 5000)));
         assert_eq!(validate(&schema, &format!("'{text}{valid_end}'")), Ok(()), "{pattern}");
         refused(validate(&schema, &format!("'{text}'")), "expected the pattern");
     }
@@ -186,7 +188,10 @@ fn ordinary_patterns_that_backtrack_judge_long_strings() {
 #[test]
 fn backtracking_shares_the_steps_of_a_record() {
     let text = |length| format!("'{}'", "a".repeat(length));
-    assert_eq!(validate(&parse("'pattern':'^((?!b).)*$'"), &text(2_200_000)), Ok(()));
+    assert_eq!(
+        validate(&parse("'pattern':'^((?!b).)*$'"), &text(sample_or_full(100_000, 2_200_000))),
+        Ok(())
+    );
     refused(validate(&parse(r"'pattern':'(.).*\\1b'"), &text(4000)), "too many steps");
     let exponential = parse(r"'items':{'not':{'pattern':'^(a+)+\\1b'}}");
     let list = |count| format!("[{}]", vec![text(12); count].join(","));

@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 use ottla_schema::Registry;
+use ottla_sweep::sample_or_full;
 use serde::de::IgnoredAny;
 
 use crate::{
@@ -48,22 +49,24 @@ fn is_decoded(client: &mut Registry, payload: &[u8]) -> bool {
 #[test]
 fn payloads() {
     let (mock, mut random) = (Mock::start(None), Rng::with_seed(1));
+    let cases = sample_or_full(2000, 20_000);
     for (format, schema, payload) in CASES {
         mock.schema(ROOT, format, schema, &[]);
         let mut client = mock.client();
-        let decoded = (0..20_000).filter(|_| is_decoded(&mut client, &mutate(payload, &mut random))).count();
-        assert!((500..19_000).contains(&decoded), "{format}: {decoded}");
+        let decoded = (0..cases).filter(|_| is_decoded(&mut client, &mutate(payload, &mut random))).count();
+        assert!((cases / 40..cases * 19 / 20).contains(&decoded), "{format}: {decoded}");
     }
 }
 
 #[test]
 fn schemas() {
     let (mock, mut random) = (Mock::start(None), Rng::with_seed(2));
+    let cases = sample_or_full(100, 500);
     for (format, schema, payload) in &CASES[..2] {
-        let decoded = (0..500).filter(|_| {
+        let decoded = (0..cases).filter(|_| {
             mock.schema(ROOT, format, &String::from_utf8_lossy(&mutate(schema.as_bytes(), &mut random)), &[]);
             is_decoded(&mut mock.client(), payload)
         });
-        assert!((10..490).contains(&decoded.count()), "{format}");
+        assert!((cases / 50..cases * 49 / 50).contains(&decoded.count()), "{format}");
     }
 }

@@ -3,6 +3,7 @@
 use std::{mem, ops::Range, time::Duration};
 
 use ottla_lean::SortedMap;
+use ottla_sweep::sample_or_full;
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng},
@@ -383,5 +384,6 @@ fn check_against_model(seed: u8) -> u32 {
 
 #[test]
 fn the_window_agrees_with_a_model_of_each_job() {
-    assert!((0..6).map(check_against_model).sum::<u32>() > 10, "the model must reach pages");
+    let (seeds, least) = sample_or_full((5..6, 0), (0..6, 10));
+    assert!(seeds.map(check_against_model).sum::<u32>() > least, "the model must reach pages");
 }
