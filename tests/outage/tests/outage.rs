@@ -4,6 +4,7 @@
 
 use std::process::Command;
 
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::checks_times;
 
 /// Whether a run has missed only limits on speed, as it may on a busy machine.
@@ -17,8 +18,10 @@ fn is_only_slow(verdict: &str) -> bool {
 fn check(how: &str, brokers: &str) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla-outage"));
     command.args(["--how", how, "--brokers", brokers, "--dead", "5", "--seconds", "12"]);
+    // The budget fills equally quickly at both rates.
+    command.args(sample_or_full(["--rate", "200", "--budget", "2"], ["--rate", "800", "--budget", "8"]));
     // The timeouts are short enough for requests to time out and records to fail during the outage.
-    command.args(["--rate", "800", "--budget", "8", "--request-timeout", "2", "--delivery-timeout", "3"]);
+    command.args(["--request-timeout", "2", "--delivery-timeout", "3"]);
     let run = command.output().expect("the program starts");
     let (told, log) = (String::from_utf8_lossy(&run.stdout), String::from_utf8_lossy(&run.stderr));
     assert!(

@@ -128,17 +128,23 @@ fn a_registry_that_is_almost_full_shows_until_subjects_are_deleted() {
     let broker = TestBroker::start(&["memory.budget=32MiB"]);
     let admin = Kafka::builder([broker.address().to_string()]).build().unwrap().admin();
     block_on(admin.describe_cluster()).unwrap();
-    let call = |method: &str, subject: usize, rest: &str| {
-        let call = format!("registry {method} /subjects/{subject:01000}{rest}");
+    let call = |route: &str, subject: usize, rest: &str| {
+        let call = format!("registry {route}/{subject:01000}{rest}");
         let answer = block_on(admin.operate(0, call.into())).unwrap().unwrap();
         assert!(answer.starts_with(b"200"), "{answer:?}");
     };
-    for subject in (0..).take_while(|_| !broker.broker().registry().size().is_almost_full) {
-        call("POST", subject, concat!("/versions\n", r#"{"schema": "\"int\""}"#));
+    let until_almost_full = || (0..).take_while(|_| !broker.broker().registry().size().is_almost_full);
+    // Settings fill most of the memory, because they need far fewer calls than subjects.
+    let settings = format!("\n{}", serde_json::json!({"compatibilityGroup": "g".repeat(1000)}));
+    until_almost_full().for_each(|subject| call("PUT /config", subject, &settings));
+    call("DELETE /config", 0, "\n");
+    assert_eq!(broker.measured("schema-memory"), [""; 0]);
+    for subject in until_almost_full() {
+        call("POST /subjects", subject, concat!("/versions\n", r#"{"schema": "\"int\""}"#));
     }
     assert_eq!(broker.measured("schema-memory").len(), 1);
-    call("DELETE", 0, "\n");
-    call("DELETE", 0, "?permanent=true\n");
+    call("DELETE /subjects", 0, "\n");
+    call("DELETE /subjects", 0, "?permanent=true\n");
     assert_eq!(broker.measured("schema-memory"), [""; 0]);
 }
 

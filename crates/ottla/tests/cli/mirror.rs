@@ -9,6 +9,7 @@ use ottla_protocol::messages::{
 };
 use ottla_server::{Rule, Server};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_sweep::sample_or_full;
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
 use ottla_testing_internal::{Setup, TestBroker, eventually};
 
@@ -69,18 +70,21 @@ fn record(value: &str) -> NewRecord<'_> {
 fn records_keep_offsets_times_and_headers_on_the_disk() {
     let (from, dir) = (source(&[]), tempfile::tempdir().unwrap());
     let to = TestBroker::in_directory(dir.path(), &[]);
+    let large = sample_or_full(600, 6000);
+    let total = 5 * 300 - 3 * 7 + large;
     Pair::new(from.address(), to.address()).check(
-        "from topic create t -p 3 >/dev/null; from config set --topic t message.timestamp.type=LogAppendTime >/dev/null
+        &format!("from topic create t -p 3 >/dev/null; from config set --topic t message.timestamp.type=LogAppendTime >/dev/null
         for codec in gzip snappy lz4 zstd none; do seq -f %g:value 300 | from produce t -K : -H a=b -z $codec -q; done
         from topic delete-records t --before 7 --yes >/dev/null
-        seq -f %01000g 6000 | from produce t -q --transactional-id large
-        once; same t; records to t --from 1h | wc -l", "7479\n7479",
+        seq -f %01000g {large} | from produce t -q --transactional-id large
+        once; same t; records to t --from 1h | wc -l"),
+        &format!("{total}\n{total}"),
     );
     drop(to);
     let to = TestBroker::in_directory(dir.path(), &[]);
     Pair::new(from.address(), to.address()).check(
         "echo more | from produce t -q; mirror status; once; same t; mirror status -o plain",
-        "TOPIC  TARGET  PARTITIONS  LAG  STATE\nt      t                3    1  behind\n7480\nt\tt\t3\t0\tequal",
+        &format!("TOPIC  TARGET  PARTITIONS  LAG  STATE\nt      t                3    1  behind\n{}\nt\tt\t3\t0\tequal", total + 1),
     );
 }
 
@@ -123,10 +127,11 @@ fn gaps_stay_even_if_they_are_longer_than_a_segment() {
 #[test]
 fn a_killed_mirror_copies_nothing_twice() {
     let (_brokers, pair) = two_brokers(&[]);
+    let turns = sample_or_full(2, 5);
     pair.check(
-        "for turn in 1 2 3 4 5; do start; seq -f $turn%0500g 4000 | from produce t -q; disown $pid; kill -9 $pid; done
-        trap - EXIT; once; same t",
-        "20000",
+        &format!("for turn in $(seq {turns}); do start; seq -f $turn%0500g 4000 | from produce t -q; disown $pid; kill -9 $pid; done
+        trap - EXIT; once; same t"),
+        &(turns * 4000).to_string(),
     );
 }
 

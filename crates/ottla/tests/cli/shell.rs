@@ -8,9 +8,9 @@ use std::{
 
 use tempfile::TempDir;
 
-/// `eventually COMMAND` repeats a command until it succeeds.
+/// `eventually COMMAND` repeats a command until it succeeds. Its pauses grow, because each try starts processes.
 const PRELUDE: &str = r#"set -o pipefail; exec 2>&1
-eventually() { until eval "$1" >/dev/null 2>&1; do sleep 0.05; done; }"#;
+eventually() { local ms=100; until eval "$1" >/dev/null 2>&1; do sleep 0.$ms; ((ms > 800 || (ms += ms / 8))); done; }"#;
 
 pub struct Shell {
     pub dir: TempDir,

@@ -31,6 +31,7 @@ use std::{
 };
 
 use ottla_lean::SortedMap;
+use ottla_sweep::amount;
 
 use self::{
     cases::Case,
@@ -81,8 +82,8 @@ fn try_cases(kept_name: &str, seals: bool) {
     );
 
     let mut kinds = SortedMap::<&str, Tally>::new();
-    for case in &cases::draw(&history, variable("OTTLA_DAMAGE_CASES").unwrap_or(if seals { 50 } else { 120 }))
-    {
+    let (sample, full) = if seals { (5, 50) } else { (12, 120) };
+    for case in &cases::draw(&history, amount("OTTLA_DAMAGE_CASES", sample, full)) {
         let tally = kinds.entry(case.stratum.kind).or_default();
         match run(case, &history, &intact[case.stratum.ending as usize]) {
             Ok(false) => tally.harmless += 1,

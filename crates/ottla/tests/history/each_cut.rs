@@ -48,7 +48,7 @@ fn mqtt_sessions() {
             true
         };
         assert_eq!(Device::new(5, "n/#", 2).run(host.broker.mqtt_address(), 4, persist), Ok(true));
-        for (cut, mut device) in states {
+        for (cut, mut device) in states.into_iter().step_by(Run::sample_or_full(5, 1)) {
             let (restored, total) = (site.restore(&host.store, cut), device.published + TOPICS);
             assert_eq!(device.run(restored.broker.mqtt_address(), total, |_| true), Ok(true), "cut {cut}");
         }
@@ -62,7 +62,8 @@ fn restore_each_cut(run: &mut Run, dice: &Dice, options: Options) {
     prepare(Target::new(host.broker.address()), &history);
     for _ in 0..2 {
         let mut moments = Vec::new();
-        load(Target::new(host.broker.address()), &history, dice, 50 + dice.below(500), || {
+        let events_before_cuts = 50 + dice.below(Run::sample_or_full(100, 500));
+        load(Target::new(host.broker.address()), &history, dice, events_before_cuts, || {
             moments = host.cut_at_random(dice, &|| {
                 history.record(Event::BackingUp);
                 *history.slow_from.lock() = Some(history.len() + 100);
@@ -71,7 +72,7 @@ fn restore_each_cut(run: &mut Run, dice: &Dice, options: Options) {
         });
         let (store, events) = (host.store.clone(), history.into_events());
         drop(host);
-        for moment in &moments {
+        for moment in moments.iter().step_by(Run::sample_or_full(5, 1)) {
             println!("{moment:?}");
             let (restored, history) = (site.restore(&store, moment.cut), restored_history(&events, *moment));
             conclude(&mut Target::new(restored.broker.address()).connect(), &history);

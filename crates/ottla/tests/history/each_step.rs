@@ -1,6 +1,7 @@
 //! Cuts the power at each disk operation and each database commit of one transaction.
 //!
-//! A short run takes every step of the transaction's end with `fsync`, but only a sample of the others.
+//! Without `OTTLA_SEEDS`, a full sweep takes every step of the transaction's end with `fsync`, but only some of the others.
+//! A sample takes every seventh of these steps.
 
 use ottla_testing_internal::NOTHING;
 
@@ -50,14 +51,17 @@ enum Reaction {
 
 fn cut_each_step(ending: Ending) {
     Run::simulate(|run, dice| {
+        let mut turns = (0..Run::sample_or_full(7, 1)).cycle();
         for protocol in [Protocol::V1, Protocol::V2] {
             for durability in [Durability::Fsync, Durability::Os] {
                 let (uptime, steps) = record(protocol, durability, ending);
                 let written = uptime.events.iter().rposition(|event| matches!(event, Event::OffsetsAdded(_)));
                 let first_of_end = uptime.steps_from(written.unwrap() + 1)[0];
                 let is_main = |step| durability == Durability::Fsync && step >= first_of_end;
-                for step in
-                    steps.into_iter().filter(|step| Run::is_long() || is_main(*step) || dice.one_in(12))
+                for step in steps
+                    .into_iter()
+                    .filter(|step| Run::is_long() || is_main(*step) || dice.one_in(12))
+                    .filter(|_| turns.next() == Some(0))
                 {
                     let case = format!("{protocol:?}, {durability:?}, step {step}");
                     check_cut(run, dice, &case, uptime.cut(step, dice.seed(), NOTHING));

@@ -67,6 +67,11 @@ impl Run {
         env::var_os("OTTLA_SEEDS").is_some()
     }
 
+    /// Only the usual seed has a sample. So `OTTLA_SEED` repeats any other seed as `OTTLA_SEEDS` has run it.
+    pub fn sample_or_full<T>(sample: T, full: T) -> T {
+        if Self::is_long() || seeds(1).start != 0 { full } else { ottla_sweep::sample_or_full(sample, full) }
+    }
+
     /// Checks a history. If it has anomalies, this writes it to a file and panics.
     pub fn check(&mut self, case: &str, events: &[Event]) {
         self.histories += 1;

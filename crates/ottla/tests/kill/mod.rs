@@ -16,6 +16,7 @@ use client::Client;
 use ottla_lean::LeanSort;
 use ottla_protocol::ErrorCode;
 use ottla_storage::{Random, SeededRandom};
+use ottla_sweep::amount;
 use process::Broker;
 use turnover::Turnover;
 use writer::{End, TOPICS, Writer, verify};
@@ -74,7 +75,7 @@ impl Workload {
 
 #[test]
 fn a_killed_broker_keeps_all_acknowledged_records() {
-    let kills = std::env::var("OTTLA_KILLS").map_or(4, |count| count.parse().unwrap());
+    let kills = amount("OTTLA_KILLS", 2, 4);
     let random = SeededRandom::new(3);
     let mut workload = Workload::new();
     for kill in 0..kills {

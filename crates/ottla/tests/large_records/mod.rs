@@ -1,6 +1,6 @@
 //! Every writer against every reader, with records just below and above the largest that the broker opens.
 //!
-//! Each codec gets only one writer, unless `OTTLA_ALL_WRITERS` is set. `.ci/long` sets it.
+//! A sample has some codecs. Each codec gets only one writer, unless `OTTLA_ALL_WRITERS` is set. `.ci/long` sets it.
 
 mod readers;
 mod writers;
@@ -9,6 +9,7 @@ use std::fs;
 
 use ottla_protocol::ErrorCode;
 use ottla_records::Compression;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{
     Signal, eventually,
     mqtt::client::{Client, Message},
@@ -30,12 +31,12 @@ const CODECS: [Compression; 5] =
 
 #[test]
 fn smallest_budget() {
-    cross(32, 4, &Web::start);
+    cross(32, 4, &[Compression::None, Compression::Gzip], &Web::start);
 }
 
 #[test]
 fn default_budget() {
-    cross(256, 4, &Web::start);
+    cross(256, 4, &[Compression::Zstd], &Web::start);
 }
 
 #[test]
@@ -60,7 +61,7 @@ mod cluster {
     fn both_budgets() {
         for budget_mib in [32, 256] {
             let site = Site::new();
-            cross(budget_mib, 8, &|args| {
+            cross(budget_mib, 8, &CODECS, &|args| {
                 let [web] = site.start_with(args);
                 web
             });
@@ -69,19 +70,20 @@ mod cluster {
 }
 
 /// The largest batch takes one of `batch_parts` of the budget without the quarter for MQTT.
-fn cross(budget_mib: usize, batch_parts: usize, start: &dyn Fn(&[&str]) -> Web) {
+fn cross(budget_mib: usize, batch_parts: usize, sample: &[Compression], start: &dyn Fn(&[&str]) -> Web) {
     let args = format!(
         "--memory {budget_mib}MiB --mqtt 127.0.0.1:0 --set mqtt.topic=t --set message.max.bytes=100000000"
     );
     let mut run = Run::new(start(&Vec::from_iter(args.split(' '))));
     let (budget, has_all) = (budget_mib << 20, readers::is_long_run());
     let record_bytes_max = (budget / 8).max(8 << 20);
-    for (codec, sample) in CODECS.into_iter().zip(Writer::ALL.into_iter().cycle()) {
+    let codecs = if has_all { &CODECS[..] } else { sample_or_full(sample, &CODECS[..]) };
+    for (codec, usual_writer) in CODECS.into_iter().zip(Writer::ALL).filter(|(it, _)| codecs.contains(it)) {
         let name = if codec == Compression::None { "uncompressed" } else { codec.name() };
         for topic in ["t", "dlq.q"] {
             client(&run.web, &format!("config set --topic {topic} compression.type={name}"));
         }
-        for writer in Writer::ALL.into_iter().filter(|it| has_all || *it == sample) {
+        for writer in Writer::ALL.into_iter().filter(|it| has_all || *it == usual_writer) {
             // The limits for a packet and for an uncompressed batch can be lower.
             let limit = match (writer, codec) {
                 (Writer::Mqtt, _) => 1_000_000,
@@ -96,7 +98,7 @@ fn cross(budget_mib: usize, batch_parts: usize, start: &dyn Fn(&[&str]) -> Web) 
     }
     assert_eq!(cases(&run.web, "record-too-large"), 0.0);
     client(&run.web, "config set --topic t compression.type=producer");
-    for codec in &CODECS[1..] {
+    for codec in codecs.iter().filter(|it| **it != Compression::None) {
         run.check_above(*codec, record_bytes_max + (128 << 10));
     }
     assert_eq!(cases(&run.web, "record-too-large"), 1.0);

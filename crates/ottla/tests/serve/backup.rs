@@ -4,10 +4,11 @@ use std::{fs, thread};
 
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
 use ottla_lean::LeanSort;
+use ottla_sweep::sample_or_full;
 use ottla_testing_internal::eventually;
 use rustix::process::Signal;
 
-use super::process::{Ottla, binary, dir, limited};
+use super::process::{ONE_THREAD, Ottla, binary, dir, limited};
 
 /// Runs the command with the broker's working directory. Returns its exit code and output.
 fn back_up(dir: &std::path::Path, args: &[&str]) -> (Option<i32>, String) {
@@ -44,9 +45,10 @@ fn a_broker_starts_from_the_copy_of_another_that_keeps_running() {
             block_on(producer.send(Record::new("orders").value(format!("order {number}")))).unwrap();
         }
     };
-    send(0, 300);
+    let half = sample_or_full(50, 300);
+    send(0, half);
     let copied = thread::scope(|scope| {
-        scope.spawn(|| send(300, 600));
+        scope.spawn(|| send(half, 2 * half));
         back_up(dir.path(), &["copy"])
     });
     assert_eq!(copied.0, Some(0), "{}", copied.1);
@@ -54,9 +56,9 @@ fn a_broker_starts_from_the_copy_of_another_that_keeps_running() {
 
     // Both brokers work, each with its own data.
     let restored = Ottla::start(dir.path(), &["--data", "copy"]);
-    let expected: Vec<String> = (0..600).map(|number| format!("order {number}")).collect();
-    assert_eq!(read(&restored, "orders", 300), expected[..300]);
-    assert_eq!(read(&broker, "orders", 600), expected);
+    let expected: Vec<String> = (0..2 * half).map(|number| format!("order {number}")).collect();
+    assert_eq!(read(&restored, "orders", half), expected[..half]);
+    assert_eq!(read(&broker, "orders", 2 * half), expected);
     restored.stop(Signal::TERM);
     broker.stop(Signal::TERM);
 
@@ -74,7 +76,8 @@ fn a_backup_of_compacted_topics_needs_no_more_open_files_than_the_broker() {
     const PARTITIONS: i32 = 40;
     const LIMIT: &str = "ulimit -n 200";
     let dir = dir();
-    let broker = Ottla::start_limited(dir.path(), LIMIT, &["--set", "log.cleaner.backoff.ms=50"]);
+    let args = [ONE_THREAD, ["--set", "log.cleaner.backoff.ms=50"]].concat();
+    let broker = Ottla::start_limited(dir.path(), LIMIT, &args);
     let kafka = Kafka::builder([broker.addresses[0].to_string()]).build().unwrap();
     let topic = NewTopic::new("state").partitions(PARTITIONS).setting("cleanup.policy", "compact");
     let topic = topic.setting("max.compaction.lag.ms", "100").setting("min.cleanable.dirty.ratio", "0");

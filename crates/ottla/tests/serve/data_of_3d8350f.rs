@@ -27,6 +27,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use ottla_sweep::sample_or_full;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -122,7 +123,7 @@ fn check_records(broker: SocketAddr) {
         let event = |offset| format!("{offset} {} null event {offset}", sarama_timestamp(partition, offset));
         let events = read(broker, &format!("sarama -p {partition} --until end"));
         assert_eq!(events, Vec::from_iter((0..36).map(event)));
-        for offset in [4, 16, 23, 29, 35] {
+        for offset in [4, 16, 23, 29, 35].into_iter().step_by(sample_or_full(3, 1)) {
             let from = sarama_timestamp(partition, offset);
             assert_eq!(
                 read(broker, &format!("sarama -p {partition} --from @{from} -n 1 --until end")),

@@ -36,8 +36,9 @@ pub fn check_stored(broker: SocketAddr) {
 /// Takes the unfinished tasks. If a page were unreadable, its accepted tasks would come too.
 pub fn check_pages(broker: SocketAddr) {
     ask(broker, "config set -g paged share.retry.backoff.ms=0 share.retry.backoff.max.ms=0");
-    let lines =
-        run(&format!(r"consume tasks --share paged -n 1500 --idle 60s -f %o\n -b {broker} --timeout 60s"));
+    let lines = run(&format!(
+        r"consume tasks --share paged --batch 100 -n 1500 --idle 60s -f %o\n -b {broker} --timeout 60s"
+    ));
     let mut offsets = Vec::from_iter(lines.iter().map(|line| line.parse::<i64>().unwrap()));
     offsets.lean_sort();
     assert_eq!(offsets, Vec::from_iter((1..3000).step_by(2)));

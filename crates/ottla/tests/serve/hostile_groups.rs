@@ -1,8 +1,6 @@
 //! A single client that creates endless groups and members. Each request gets Kafka's error code, memory
 //! stays within the budget, and another group is not affected.
 
-use std::env;
-
 use bytes::Bytes;
 use ottla_protocol::{
     ErrorCode, Request, Str,
@@ -16,6 +14,7 @@ use ottla_protocol::{
         sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
     },
 };
+use ottla_sweep::amount;
 use ottla_testing_internal::TestClient;
 use rustix::process::Signal;
 
@@ -130,7 +129,7 @@ fn flood<R: Request>(
 
 /// How many names the client uses for each kind of request.
 fn names() -> usize {
-    env::var("OTTLA_GROUP_NAMES").map_or(4000, |names| names.parse().unwrap())
+    amount("OTTLA_GROUP_NAMES", 400, 4000)
 }
 
 fn name(number: usize) -> String {
@@ -173,7 +172,8 @@ fn endless_groups_of_one_client_stay_within_the_budget() {
         other => panic!("{other:?}"),
     });
     // Members that use up the memory of groups get an error that says so.
-    let full = |number| joining(&name(number), 1000);
+    let metadata_bytes = (4_000_000 / names()).max(1000);
+    let full = |number| joining(&name(number), metadata_bytes);
     let mut joined = 0;
     flood(&broker, &mut honest, 3, (0..names()).map(full), |answer| match answer.error_code {
         ErrorCode::NONE => joined += 1,

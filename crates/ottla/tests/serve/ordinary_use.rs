@@ -3,7 +3,6 @@
 //! In each case all records arrive, a bystander gets its metadata, and the broker keeps to its budget.
 
 use std::{
-    env,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -16,6 +15,7 @@ use ottla_protocol::messages::{
     metadata::MetadataRequest,
 };
 use ottla_storage::{Clock, Random, SeededRandom, SystemClock};
+use ottla_sweep::amount;
 use ottla_testing_internal::{TestClient, request_frame, time_limit};
 
 use super::{
@@ -58,7 +58,7 @@ fn consumers_catch_up_at_the_smallest_budget() {
 
 #[test]
 fn random_cases() {
-    let cases = env::var("OTTLA_ORDINARY_CASES").map_or(3, |cases| cases.parse().unwrap());
+    let cases = amount("OTTLA_ORDINARY_CASES", 1, 3);
     for seed in 0..cases {
         let random = SeededRandom::new(seed);
         let pick = |count: usize| random.next_u64() as usize % count;

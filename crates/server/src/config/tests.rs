@@ -611,7 +611,7 @@ const PIECES: [&str; 49] = [
 ];
 
 proptest! {
-    #![proptest_config(proptest::test_runner::Config::with_cases(32))]
+    #![proptest_config(proptest::test_runner::Config::with_cases(ottla_sweep::sample_or_full(8, 32)))]
 
     #[test]
     fn any_file_is_read_or_refused_with_a_line(

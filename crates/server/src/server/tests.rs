@@ -112,7 +112,7 @@ fn a_server_starts_within_50_ms() {
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[test]
-fn a_hundred_rounds_leave_nothing_behind() {
+fn repeated_starts_leave_nothing_behind() {
     in_own_process(|| {
         let round = || {
             let dir = ottla_testing_internal::scratch_dir();
@@ -154,7 +154,7 @@ fn a_hundred_rounds_leave_nothing_behind() {
             Vec::from_iter(links)
         };
         let (open, bytes) = (files(), heap_bytes());
-        for _ in 0..100 {
+        for _ in 0..ottla_sweep::sample_or_full(5, 100) {
             round();
             assert_eq!(files(), open);
         }

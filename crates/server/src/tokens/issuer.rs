@@ -1,5 +1,7 @@
 //! An identity provider for tests: a key pair, its document, and signed tokens.
 
+use std::sync::OnceLock;
+
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, EncodingKey, Header, encode, jwk::Jwk};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PKCS_RSA_SHA256};
@@ -20,10 +22,14 @@ impl Issuer {
 
     /// A provider that signs with this algorithm.
     pub fn with(id: &str, algorithm: Algorithm) -> Self {
+        // An RSA key takes long to generate, so all issuers share one.
+        static RSA_KEY: OnceLock<Vec<u8>> = OnceLock::new();
         let new = |kind| KeyPair::generate_for(kind).unwrap().serialize_der();
         let key = match algorithm.family() {
             // Without the header of PKCS #8.
-            AlgorithmFamily::Rsa => EncodingKey::from_rsa_der(&new(&PKCS_RSA_SHA256)[26..]),
+            AlgorithmFamily::Rsa => {
+                EncodingKey::from_rsa_der(&RSA_KEY.get_or_init(|| new(&PKCS_RSA_SHA256))[26..])
+            }
             // Version 1 of PKCS #8, which has no public key.
             AlgorithmFamily::Ed => {
                 EncodingKey::from_ed_der(&[&[0x30, 0x2e, 2, 1, 0], &new(&PKCS_ED25519)[5..48]].concat())

@@ -17,7 +17,7 @@ use self::clients::World;
 use super::{
     bucket,
     machine::{Durability, Machine, check_sealing},
-    run::Dice,
+    run::{Dice, Run},
 };
 use crate::{
     cluster::deployment::Deployment,
@@ -42,7 +42,7 @@ fn kills() {
         let (first, http) = Broker::start_with_http(data.path());
         let (address, mut broker) = (first.address, Some(first));
         World::run(&[address], &[http], dice, |world| {
-            for _ in 0..CRASHES {
+            for _ in 0..Run::sample_or_full(1, CRASHES) {
                 world.await_progress(dice);
                 world.set_brokers(&[]);
                 broker.take().unwrap().kill();
@@ -56,15 +56,16 @@ fn kills() {
 
 #[test]
 fn power_cuts() {
-    cut_power(&Machine::new(Durability::Fsync).options);
+    cut_power(&Machine::new(Durability::Fsync).options, Run::sample_or_full(1, CRASHES));
 }
 
 #[test]
 fn power_cuts_with_unsorted_records() {
-    cut_power(&Machine::with_sorting(Sorting::Never).options);
+    // A shorter run might seal no records.
+    cut_power(&Machine::with_sorting(Sorting::Never).options, CRASHES);
 }
 
-fn cut_power(options: &Options) {
+fn cut_power(options: &Options, crashes: usize) {
     each_seed(|dice| {
         let mut has_sealed = false;
         let setup = Setup { settings: &["http.listen=127.0.0.1:0"], ..Setup::default() };
@@ -72,7 +73,7 @@ fn cut_power(options: &Options) {
         let first = start(MachineImage::default());
         let (address, http, mut machine) = (first.address(), first.broker().http_address(), Some(first));
         World::run(&[address], &[http], dice, |world| {
-            for _ in 0..CRASHES {
+            for _ in 0..crashes {
                 world.await_progress(dice);
                 world.set_brokers(&[]);
                 // The history has nothing that is later than this step. The mark makes the disk record the commits so far.
@@ -105,7 +106,7 @@ fn restores_of_each_cut() {
             world.await_progress(dice);
             moments = host.cut_at_random(dice, &|| world.history_len());
         });
-        for moment in moments {
+        for moment in moments.into_iter().step_by(Run::sample_or_full(5, 1)) {
             println!("{moment:?}");
             world.finish_from(moment, site.restore(&host.store, moment.cut).broker.address(), dice);
         }
@@ -131,7 +132,7 @@ fn brokers_of_a_simulated_cluster_fail() {
         };
         World::run(&brokers, &http, dice, |world| {
             site.cluster.set_faults(Faults { latency: Duration::from_millis(10), ..Faults::default() });
-            for fault in 0..3 {
+            for fault in Run::sample_or_full(1..2, 0..3) {
                 world.set_pause_ms(20);
                 world.await_progress(dice);
                 let mut victim = 0;

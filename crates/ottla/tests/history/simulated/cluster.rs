@@ -16,7 +16,7 @@ use super::{
 use crate::history::{
     connection::Target,
     events::{Event, History},
-    run::Dice,
+    run::{Dice, Run},
 };
 
 const BROKERS: usize = 3;
@@ -62,7 +62,7 @@ pub fn run(seed: u64) {
         damage: dice.pick(&[0.0, 0.05]),
     });
     clients::load(&site.network, &history, dice, || {
-        for _ in 0..FAULTS {
+        for _ in 0..Run::sample_or_full(1, FAULTS) {
             pause(dice, 2000);
             site.inject_fault(&mut members);
             history.record(Event::Crashed { may_lose: false });

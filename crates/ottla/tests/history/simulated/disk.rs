@@ -14,7 +14,7 @@ use crate::history::{
     connection::Target,
     events::{Event, History},
     machine::{Durability, Machine, check_sealing},
-    run::Dice,
+    run::{Dice, Run},
 };
 
 const POWER_CUTS: usize = 3;
@@ -41,7 +41,7 @@ pub fn run(seed: u64) {
     clients::prepare(Target::new(machine.address()));
     let mut has_sealed = false;
     let machine = clients::load(&network, &history, dice, || {
-        for _ in 0..POWER_CUTS {
+        for _ in 0..Run::sample_or_full(1, POWER_CUTS) {
             pause(dice, 3000);
             if dice.one_in(2) {
                 machine.disk().set_full(true);

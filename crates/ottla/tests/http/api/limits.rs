@@ -50,8 +50,8 @@ fn clients_that_do_not_read_lose_their_searches() {
     });
     let status = || web.status("/api/v1/topics/t/records?follow=true");
     assert_eq!(status(), 429);
-    assert!((0..600).any(|_| {
-        std::thread::sleep(Duration::from_millis(200));
+    assert!((0..120).any(|_| {
+        std::thread::sleep(Duration::from_secs(1));
         status() == 200
     }));
 }
