@@ -61,6 +61,26 @@ fn a_member_with_a_stale_generation_joins_again() {
 }
 
 #[test]
+fn a_member_may_miss_one_new_epoch_but_joins_again_after_missing_two() {
+    for missed in [1, 2] {
+        let fake = GroupCluster::new(Mode::Kip848, NEVER);
+        let mut member = fake.member();
+        let lose_response = Action::FailAfter(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        let losing = fake.cluster.on_request(Filter::api(fake.heartbeat_api()), lose_response);
+        for added in 1..=missed {
+            let before = fake.cluster.group_members(GROUP);
+            fake.cluster.create_partitions(TOPIC, 1 + added);
+            assert!(eventually(|| fake.cluster.group_members(GROUP) != before));
+        }
+        losing.remove();
+        if missed == 2 {
+            assert!(matches!(rebalance(&mut member), Rebalance::Lost(_)));
+        }
+        assert!(matches!(rebalance(&mut member), Rebalance::Assigned(_)));
+    }
+}
+
+#[test]
 fn a_first_join_without_a_response_is_repeated_soon() {
     for is_static in [false, true] {
         let fake = GroupCluster::new(Mode::Eager, ms(600));

@@ -84,18 +84,15 @@ impl Trial {
                     scope.spawn(move || runtime().block_on(self.serve(step, stopped)));
                 }
                 self.append(&mut dice);
-                hooks.extend(self.disturb(&mut dice));
+                let hook = self.disturb(&mut dice, &mut hooks);
+                hooks.extend(hook);
                 sleep(ms(dice.below(60) as u64));
             }
             hooks.into_iter().for_each(Hook::remove);
             (1..=NODES).for_each(|node| cluster.thaw(node));
-            let lags = || {
-                (0..PARTITIONS)
-                    .map(|it| cluster.offsets(TOPIC, it).1 - cluster.committed(GROUP, TOPIC, it).unwrap_or(0))
-            };
-            let is_done =
-                || lags().all(|lag| lag == 0) && cluster.group_members(GROUP).len() == members.len();
-            assert!(eventually(is_done), "{:?}, {:?}", Vec::from_iter(lags()), cluster.group_members(GROUP));
+            self.await_commits();
+            let group = || cluster.group_members(GROUP);
+            assert!(eventually(|| group().len() == members.len()), "{:?}", group());
         });
         let ledger = self.ledger.lock();
         assert!(ledger.violations.is_empty() && ledger.unfinished.is_empty(), "{ledger:?}");
@@ -114,7 +111,25 @@ impl Trial {
         ledger.check_commit(cluster, partition);
     }
 
-    fn disturb(&self, dice: &mut Dice) -> Option<Hook> {
+    fn await_commits(&self) {
+        let cluster = &self.fake.cluster;
+        let lag = |it| cluster.offsets(TOPIC, it).1 - cluster.committed(GROUP, TOPIC, it).unwrap_or(0);
+        let lags = || Vec::from_iter((0..PARTITIONS).map(lag));
+        let is_done = || lags().iter().all(|lag| *lag == 0);
+        assert!(eventually(is_done), "{:?}, {:?}", lags(), cluster.group_members(GROUP));
+    }
+
+    /// Ends the earlier faults, and waits until each owner knows its epoch. A new commit proves that.
+    fn await_current_epochs(&self, earlier: &mut Vec<Hook>) {
+        earlier.drain(..).for_each(Hook::remove);
+        for partition in 0..PARTITIONS {
+            let mut ledger = self.ledger.lock();
+            ledger.unfinished.insert((partition, self.fake.cluster.append(TOPIC, partition, &records(1))));
+        }
+        self.await_commits();
+    }
+
+    fn disturb(&self, dice: &mut Dice, earlier: &mut Vec<Hook>) -> Option<Hook> {
         let (cluster, heartbeat) = (&self.fake.cluster, self.fake.heartbeat_api());
         let (join, sync, stale) = match self.fake.mode {
             Mode::Kip848 => (heartbeat, heartbeat, ErrorCode::FENCED_MEMBER_EPOCH),
@@ -131,7 +146,13 @@ impl Trial {
         let node = 1 + dice.below(NODES as usize) as i32;
         let once = |api, action| Some(cluster.on_request(Filter::api(api).times(1), action));
         let unavailable = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-        match dice.below(if self.is_harsh { 18 } else { 14 }) {
+        let fault = dice.below(if self.is_harsh { 18 } else { 14 });
+        // With KIP-848, a member that misses two responses in a row can fall two epochs behind, and is then fenced.
+        let can_lose_response = (2..=5).contains(&fault);
+        if can_lose_response && self.fake.mode == Mode::Kip848 && !self.is_harsh {
+            self.await_current_epochs(earlier);
+        }
+        match fault {
             0 => cluster.move_coordinator(GROUP, node),
             1 => cluster.move_leader(TOPIC, dice.below(PARTITIONS as usize) as i32, node),
             2 => return once(dice.pick(&[api, api, ApiKey::FETCH]), Action::LoseAnswer),
