@@ -1,0 +1,36 @@
+//! A sweep is a test that tries many cases. It tries a fixed sample in `cargo test`, and the full amount with
+//! `OTTLA_FULL_SWEEPS=1`.
+//!
+//! `.ci/run` does both. During the first run, each sweep adds its name to the file in `OTTLA_SWEEP_NAMES`, and
+//! `.ci/check-sweeps` then repeats these tests. The name comes from the thread, so call these functions on the test's own
+//! thread.
+
+use std::{env, fs::File, io::Write, str::FromStr, thread};
+
+/// The amount for this run.
+///
+/// # Panics
+/// If `OTTLA_FULL_SWEEPS` is set to something other than 0 or 1. A typo must not shorten the run.
+pub fn sample_or_full<T>(sample: T, full: T) -> T {
+    record_test_name();
+    let is_full = env::var_os("OTTLA_FULL_SWEEPS").unwrap_or("0".into());
+    assert!(is_full == "0" || is_full == "1", "OTTLA_FULL_SWEEPS must be 0 or 1, not {is_full:?}");
+    if is_full == "1" { full } else { sample }
+}
+
+/// Like [`sample_or_full`], but a variable can ask for any other amount.
+///
+/// # Panics
+/// If the variable is not a number.
+pub fn amount<T: FromStr>(variable: &str, sample: T, full: T) -> T {
+    let Some(text) = env::var_os(variable) else { return sample_or_full(sample, full) };
+    text.to_string_lossy().parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text:?}"))
+}
+
+fn record_test_name() {
+    let Some(path) = env::var_os("OTTLA_SWEEP_NAMES") else { return };
+    let line = format!("{}\n", thread::current().name().expect("a sweep asks on the thread of its test"));
+    let written =
+        File::options().append(true).create(true).open(path).and_then(|mut it| it.write_all(line.as_bytes()));
+    written.expect("OTTLA_SWEEP_NAMES names a writable file");
+}
