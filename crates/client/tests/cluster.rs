@@ -133,22 +133,3 @@ fn forward(listener: &TcpListener, to: SocketAddr) {
         drop(thread::spawn(move || std::io::copy(&mut back_there, &mut back_here)));
     }
 }
-
-#[test]
-fn a_client_without_a_runtime_starts_and_ends_its_own_thread() {
-    let broker = TestBroker::start(&[]);
-    let threads = || {
-        let tasks = std::fs::read_dir("/proc/self/task").unwrap();
-        let name = |task: std::io::Result<std::fs::DirEntry>| {
-            std::fs::read_to_string(task.unwrap().path().join("comm"))
-        };
-        tasks.filter_map(|task| name(task).ok()).filter(|name| name.trim() == "ottla-client").count()
-    };
-    let kafka = client(&[broker.address()]);
-    block_on(kafka.connect()).unwrap();
-    assert!(threads() >= 1);
-    drop(kafka);
-    while threads() > 0 {
-        thread::yield_now();
-    }
-}

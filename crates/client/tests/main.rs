@@ -1,8 +1,9 @@
-//! The tests of the client's public API. Tests that count the threads or descriptors of their process are separate programs.
+//! The tests of the client's public API.
 
 mod admin;
 mod admin_broker;
 mod broker;
+mod cluster;
 mod consumer;
 mod consumer_broker;
 mod consumer_faults;
@@ -13,6 +14,7 @@ mod examples;
 mod group_examples;
 mod group_faults;
 mod groups;
+mod leaks;
 mod old_programs;
 mod outages;
 mod producer;

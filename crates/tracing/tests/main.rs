@@ -1,7 +1,9 @@
-//! The tests of the log sink. Tests that replace the allocator or the global subscriber are separate programs.
+//! The tests of the log sink.
 
+mod allocations;
 mod chaos;
 mod ends;
+mod runtimes;
 mod security;
 mod sending;
 mod support;

@@ -1,15 +1,14 @@
 //! Uses a sink before, inside, after and without async runtimes.
 
-mod support;
-
 use std::{sync::Arc, thread, time::Duration};
 
+use ottla_simulator::in_own_process;
 use ottla_testing_internal::eventually;
 use ottla_tracing::Fallback;
 use tracing::{Instrument, dispatcher, info, info_span};
 use tracing_subscriber::{Registry, filter::LevelFilter, prelude::*};
 
-use support::{LONG, TOPIC, cluster, lines, sink};
+use crate::support::{LONG, TOPIC, cluster, lines, sink};
 
 #[test]
 fn events_before_inside_and_after_runtimes_arrive() {
@@ -58,43 +57,45 @@ fn a_sink_can_be_built_used_and_dropped_inside_a_runtime() {
 /// The client logs each step at TRACE. If the sink sent these events, they would cause new ones forever.
 #[test]
 fn logging_everything_does_not_log_about_logging() {
-    let cluster = cluster();
-    let (sink, guard) = sink(&cluster).build().unwrap();
-    let others = Arc::new(parking_lot::Mutex::new(Vec::new()));
-    // Another layer receives the client's events, and logs them through the sink.
-    let seen = others.clone();
-    let writer = sink.clone();
-    let other = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(move || {
-        let (seen, mut writer) = (seen.clone(), writer.writer(tracing::Level::INFO));
-        Both(move |bytes: &[u8]| {
-            std::io::Write::write_all(&mut writer, bytes).unwrap();
-            seen.lock().extend_from_slice(bytes);
-        })
+    in_own_process(|| {
+        let cluster = cluster();
+        let (sink, guard) = sink(&cluster).build().unwrap();
+        let others = Arc::new(parking_lot::Mutex::new(Vec::new()));
+        // Another layer receives the client's events, and logs them through the sink.
+        let seen = others.clone();
+        let writer = sink.clone();
+        let other = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(move || {
+            let (seen, mut writer) = (seen.clone(), writer.writer(tracing::Level::INFO));
+            Both(move |bytes: &[u8]| {
+                std::io::Write::write_all(&mut writer, bytes).unwrap();
+                seen.lock().extend_from_slice(bytes);
+            })
+        });
+        tracing_subscriber::registry()
+            .with(other.with_filter(LevelFilter::TRACE))
+            .with(sink.layer().with_filter(LevelFilter::TRACE))
+            .init();
+        for number in 0..100 {
+            info!(number, "tea");
+        }
+        // The test cluster also logs, on its own threads. Events about the client are not sent.
+        assert!(
+            eventually(|| {
+                sink.flush(LONG).unwrap();
+                let before = sink.counters().accepted.total();
+                support::pause(Duration::from_millis(300));
+                sink.counters().accepted.total() == before
+            }),
+            "the sink is idle"
+        );
+        let lines = lines(&cluster.records(TOPIC, 0));
+        let own = |line: &&String| line.contains("ottla_client") || line.contains("ottla_tracing");
+        assert_eq!(lines.iter().find(own), None);
+        assert!(lines.iter().filter(|line| line.contains(r#""message":"tea""#)).count() == 100);
+        let said = String::from_utf8(others.lock().clone()).unwrap();
+        assert!(said.contains("ottla_client"), "the other layer gets the client's events: {said}");
+        drop(guard);
     });
-    tracing_subscriber::registry()
-        .with(other.with_filter(LevelFilter::TRACE))
-        .with(sink.layer().with_filter(LevelFilter::TRACE))
-        .init();
-    for number in 0..100 {
-        info!(number, "tea");
-    }
-    // The test cluster also logs, on its own threads. Events about the client are not sent.
-    assert!(
-        eventually(|| {
-            sink.flush(LONG).unwrap();
-            let before = sink.counters().accepted.total();
-            support::pause(Duration::from_millis(300));
-            sink.counters().accepted.total() == before
-        }),
-        "the sink is idle"
-    );
-    let lines = lines(&cluster.records(TOPIC, 0));
-    let own = |line: &&String| line.contains("ottla_client") || line.contains("ottla_tracing");
-    assert_eq!(lines.iter().find(own), None);
-    assert!(lines.iter().filter(|line| line.contains(r#""message":"tea""#)).count() == 100);
-    let said = String::from_utf8(others.lock().clone()).unwrap();
-    assert!(said.contains("ottla_client"), "the other layer gets the client's events: {said}");
-    drop(guard);
 }
 
 struct Both<F>(F);

@@ -1,5 +1,4 @@
 //! Helpers for the tests of a sink.
-#![allow(dead_code, reason = "not each test uses all of it")]
 
 use std::{fs, path::Path, thread, time::Duration};
 

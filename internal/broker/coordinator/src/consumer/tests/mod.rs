@@ -1,5 +1,6 @@
 //! A group under test. Every step is checked against the invariants, the stored rows and the state diagram.
 
+mod change_of_protocol;
 mod epochs;
 mod joining;
 mod leaving;

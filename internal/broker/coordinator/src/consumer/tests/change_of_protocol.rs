@@ -4,7 +4,11 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_coordinator::{
+use ottla_lean::{SortedMap, SortedSet};
+use ottla_records::{PartitionIndex, TopicId};
+use proptest::{collection::vec, prelude::*};
+
+use crate::{
     Generation, MemberEpoch, MemberId, Token,
     assignor::{Assignment, TopicPartition},
     classic::{self, Claim, ClassicGroup, ClassicSettings, Joined, Joining, Leaving, Protocol, Syncing},
@@ -13,9 +17,6 @@ use ottla_coordinator::{
         Subscription, TopicInfo, Topics,
     },
 };
-use ottla_lean::{SortedMap, SortedSet};
-use ottla_records::{PartitionIndex, TopicId};
-use proptest::{collection::vec, prelude::*};
 
 const PARTITIONS: i32 = 6;
 const CLIENTS: usize = 4;
