@@ -14,6 +14,7 @@ use ottla_client::{
     config::OffsetReset,
     consumer::{ConsumerBuilder, Event, StartAt},
 };
+use ottla_sweep::sample_or_full;
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, NewRecord};
 use ottla_testing_internal::eventually;
 
@@ -73,7 +74,9 @@ fn no_record_is_lost_or_read_twice_while_nodes_fail_and_leaders_move() {
     const PARTITIONS: i32 = 6;
     const ROUNDS: i64 = 30;
     const EACH: i64 = 20;
-    for version in [KafkaVersion::V2_1, KafkaVersion::V2_8, KafkaVersion::V4_3] {
+    for version in
+        [KafkaVersion::V2_1, KafkaVersion::V2_8, KafkaVersion::V4_3].into_iter().step_by(sample_or_full(2, 1))
+    {
         let cluster =
             Cluster::builder().nodes(NODES as u16).version(version).topic("orders", PARTITIONS).start();
         let kafka = builder(&cluster).request_timeout(Duration::from_millis(300)).build().unwrap();

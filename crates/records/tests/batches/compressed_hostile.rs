@@ -4,6 +4,7 @@ use std::io::Write;
 
 use ottla_records::batch::HEADER_SIZE;
 use ottla_records::{BatchHeader, Compression, Compressor, DecompressError, Decompressor};
+use ottla_sweep::sample_or_full;
 use proptest::prelude::*;
 
 use crate::allocations::peak_bytes;
@@ -76,7 +77,7 @@ fn flipped_bits_are_no_danger() {
     let plain = text(700);
     for codec in CODECS {
         let bytes = compressed(codec, &plain);
-        for bit in 0..bytes.len() * 8 {
+        for bit in (0..bytes.len() * 8).step_by(sample_or_full(7, 1)) {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             check_decompress(codec, &flipped, 1);

@@ -5,6 +5,7 @@ use ottla_records::{
     BatchBuilder, Compression, Offset, ProduceLimits, RecordBatch, TimestampMs, check_produced, find_by_time,
     recompress, recompress_produced,
 };
+use ottla_sweep::sample_or_full;
 
 use crate::compressed::{CODECS, read};
 use crate::forge::{OwnedRecord, build, fix_crc};
@@ -66,8 +67,9 @@ fn damage_is_found_as_in_uncompressed_records() {
     let limits = ProduceLimits { key_required: true, ..ProduceLimits::default() };
     // These bytes hold all fields around the two large ones.
     let places = [61..120, 70_090..70_150, plain.len() - 50..plain.len()];
-    let mut refused = 0;
-    for (at, bit) in places.into_iter().flatten().flat_map(|at| [(at, 1), (at, 2), (at, 0x80)]) {
+    let (step, mut refused) = (sample_or_full(4, 1), 0);
+    for (at, bit) in places.into_iter().flatten().flat_map(|at| [(at, 1), (at, 2), (at, 0x80)]).step_by(step)
+    {
         let mut damaged = plain.clone();
         damaged[at] ^= bit;
         fix_crc(&mut damaged);
@@ -76,5 +78,5 @@ fn damage_is_found_as_in_uncompressed_records() {
         assert_eq!(checked.is_ok(), is_valid, "bit {bit} of byte {at}: {:?}", checked.err());
         refused += usize::from(!is_valid);
     }
-    assert!(refused > 50, "{refused}");
+    assert!(refused > 50 / step, "{refused}");
 }

@@ -7,6 +7,7 @@ use ottla_records::{
     ProduceLimits, ProducerEpoch, ProducerId, RecordBatch, RecordFault, Sequence, TimestampMs,
     check_produced, recompress_produced,
 };
+use ottla_sweep::sample_or_full;
 use proptest::prelude::*;
 
 use crate::compressed::{CODECS, read};
@@ -80,7 +81,7 @@ fn lines(count: i64) -> Vec<OwnedRecord> {
 
 #[test]
 fn a_higher_level_takes_less_space() {
-    for count in [100, 10_000] {
+    for count in [100, sample_or_full(1000, 10_000)] {
         for old in [Compression::None, Compression::Snappy] {
             let batch = built(BatchBuilder::new(), &lines(count), old);
             for (codec, low, high) in [
@@ -199,7 +200,7 @@ fn an_uncompressed_result_keeps_to_the_size_of_a_batch() {
 /// Only an uncompressed result can need far more memory than the batch.
 #[test]
 fn a_batch_is_recompressed_with_the_usual_memory() {
-    for count in [10, 10_000] {
+    for count in [10, sample_or_full(1000, 10_000)] {
         for old in ALL_CODECS {
             let batch = built(BatchBuilder::new(), &lines(count), old);
             let levels = CODECS.map(Level::from).into_iter().chain([
