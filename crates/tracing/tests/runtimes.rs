@@ -8,7 +8,7 @@ use ottla_tracing::Fallback;
 use tracing::{Instrument, dispatcher, info, info_span};
 use tracing_subscriber::{Registry, filter::LevelFilter, prelude::*};
 
-use crate::support::{LONG, TOPIC, cluster, lines, sink};
+use crate::support::{self, LONG, TOPIC, cluster, lines, sink};
 
 #[test]
 fn events_before_inside_and_after_runtimes_arrive() {

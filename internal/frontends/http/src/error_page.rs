@@ -44,7 +44,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Reply {
     reply.with_status(Error::from(refusal).status)
 }
 
-pub(crate) fn of_error(Error { status, message }: Error) -> Reply {
+pub(crate) fn of_error(Error { status, message, .. }: Error) -> Reply {
     let (title, advice) = match status {
         StatusCode::UNAUTHORIZED => {
             ("You need to sign in", "Reload this page, or sign in to the console again.")

@@ -29,7 +29,7 @@ struct Generator {
 
 #[test]
 fn random_records_of_random_schemas_keep_their_bytes() {
-    for seed in 0..sample_or_full(60, 400) {
+    for seed in 0..ottla_sweep::sample_or_full(60, 400) {
         let mut generator = Generator { random: Rng::with_seed(seed), types: 0 };
         let generated = generator.union(3);
         let schema = avro(&generated.schema);

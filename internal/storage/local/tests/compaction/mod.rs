@@ -16,7 +16,7 @@ use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PATIENCE, PowerCut, 
 use tokio::time::sleep;
 
 fn seeds(full: u64) -> Range<u64> {
-    0..amount("OTTLA_COMPACTION_SEEDS", 1, full)
+    0..ottla_sweep::amount("OTTLA_COMPACTION_SEEDS", 1, full)
 }
 
 /// A log that was not cleaned yet.

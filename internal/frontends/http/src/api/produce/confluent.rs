@@ -60,7 +60,7 @@ pub(super) fn answer(outcomes: &[Outcome]) -> Reply {
     )
 }
 
-pub(super) fn refusal(Error { status, message }: Error) -> Reply {
+pub(super) fn refusal(Error { status, message, .. }: Error) -> Reply {
     let (status, code) = match status {
         StatusCode::BAD_REQUEST => (StatusCode::UNPROCESSABLE_ENTITY, 422),
         StatusCode::FORBIDDEN => (status, 40301),
