@@ -11,12 +11,12 @@ use model::{EAGER, HOUR, Model, ROOT, Running, last, values};
 use ottla_conformance as conformance;
 use ottla_records::Offset;
 use ottla_storage::{Compaction, Disk, Log, LogSettings, ManualClock, ReadRequest, TimeQuery};
-use ottla_sweep::sample_or_full;
+use ottla_sweep::{amount, sample_or_full};
 use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PATIENCE, PowerCut, SimDisk, within};
 use tokio::time::sleep;
 
 fn seeds(full: u64) -> Range<u64> {
-    0..ottla_sweep::amount("OTTLA_COMPACTION_SEEDS", 1, full)
+    0..amount("OTTLA_COMPACTION_SEEDS", 1, full)
 }
 
 /// A log that was not cleaned yet.
