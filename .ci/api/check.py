@@ -1,5 +1,6 @@
 """Compares the Rust API with the listings of all releases. docs/internals/public-api.md explains what to do if it fails."""
 import argparse
+import gc
 import re
 import sys
 import tomllib
@@ -49,6 +50,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog=".ci/check-api", description=__doc__)
     parser.add_argument("--record", action="store_true", help="write the additions to unreleased.txt")
     record = parser.parse_args().record
+    # Rustdoc's JSON has millions of objects, which live until the end.
+    gc.disable()
     try:
         surface = Surface(Workspace(ROOT))
     except UnknownFormat as error:

@@ -37,8 +37,8 @@ def lines_of(surface: Surface, recorded: set[Line]) -> set[Line]:
 def choose_labels(surface: Surface, recorded: set[Line]) -> dict[Owner, str]:
     recorded_labels = defaultdict(list)
     for line in sorted(recorded):
-        # `impl From<@>` says nothing about the identity of a type.
-        if not line.text.startswith("impl"):
+        # An owner can have several lines `impl From<@>` or `extends @`, so they identify no type.
+        if not line.text.startswith(("impl", "extends")):
             recorded_labels[line.owner, LABEL.sub("@", line.text)].append(LABEL.findall(line.text))
 
     labels: dict[Owner, str] = {it: it for it in surface.facts if isinstance(it, str)}

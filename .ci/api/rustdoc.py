@@ -80,7 +80,11 @@ class Crate:
         if path[0] not in self.workspace.packages:
             return None
         crate = self.workspace.crate(path[0])
-        return Item(crate, crate.ids[(self.paths[str(id)]["kind"], *path)])
+        kind = self.paths[str(id)]["kind"]
+        if kind in ("proc_derive", "proc_attribute"):
+            # Rustdoc files the path of such a macro under an id that has no item.
+            return next(it for it in crate.root.children(crate.root.inner["items"]) if (it.kind, it.name) == ("proc_macro", path[-1]))
+        return Item(crate, crate.ids[(kind, *path)])
 
 
 class Workspace:

@@ -39,20 +39,27 @@ class Surface:
         self.facts: dict[Owner, list[Fact]] = {}
         # The paths by which a program can name a type.
         self.exports: dict[Item, list[str]] = {}
+        self.unexplored: list[Item] = []
         for name in workspace.public_crates():
             self.facts[name] = [Fact(f"feature {it}", ()) for it in workspace.features(name)]
             self.add_module(name, workspace.crate(name).root)
         added_impls: set[Item] = set()
-        while reached := {it for facts in self.facts.values() for fact in facts for it in fact.types} - self.facts.keys():
-            for item in reached:
-                self.add_type(item)
+        while self.unexplored:
+            self.explore_types()
             for impl in [it for crate in workspace.crates.values() for it in crate.impls if it not in added_impls]:
                 if self.is_usable(impl):
                     added_impls.add(impl)
                     self.add_trait_impl(impl)
 
     def add(self, owner: Owner, printer: Printer, *texts: str) -> None:
-        self.facts.setdefault(owner, []).extend(Fact.printed(printer, it) for it in texts)
+        facts = [Fact.printed(printer, it) for it in texts]
+        self.facts.setdefault(owner, []).extend(facts)
+        self.unexplored += [it for fact in facts for it in fact.types if it not in self.facts]
+
+    def explore_types(self) -> None:
+        while self.unexplored:
+            if (item := self.unexplored.pop()) not in self.facts:
+                self.add_type(item)
 
     def add_module(self, path: str, module: Item) -> None:
         for item in module.children(module.inner["items"]):

@@ -30,7 +30,9 @@ RELEASED = {
         pub struct Broker { pub log: Box<dyn Log>, pub state: State }
         pub struct State(u8);
         impl State { pub fn new() {} pub fn len(&self) {} }
-        pub trait Log { fn topic(&self) -> Topic; }
+        pub trait Log: Writer + Reader { fn topic(&self) -> Topic; }
+        pub trait Reader { fn read(&self); }
+        pub trait Writer { fn write(&self); }
         pub struct Topic;
         impl std::ops::Deref for Topic { type Target = inner::State; fn deref(&self) -> &inner::State { todo!() } }
         mod inner { pub enum State { Open } impl State { pub fn len(&self) { /* inner */ } } }
