@@ -16,11 +16,19 @@ use ottla_testing::{Broker, Proxy};
 use ottla_testing_internal::{TestBroker, eventually, refusing_address};
 
 const CLIENTS_PER_STATE: usize = 100;
-/// After this many clients, memory may grow by at most [`GROWTH_MAX_KIB`].
+/// The growth of memory counts from this many clients on.
 const FIRST: usize = 1000;
-const GROWTH_MAX_KIB: u64 = 1024;
+const HEAP_GROWTH_MAX_KIB: usize = 128;
+/// Resident memory also shows leaked stacks. It varies with the number of threads that happen to run at the same time.
+const RESIDENT_GROWTH_MAX_KIB: usize = 8 << 10;
 
-fn resident_kib() -> u64 {
+fn heap_kib() -> usize {
+    // SAFETY: the call has no arguments.
+    let heap = unsafe { libc::mallinfo2() };
+    (heap.uordblks + heap.hblkhd) / 1024
+}
+
+fn resident_kib() -> usize {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()
@@ -66,7 +74,7 @@ fn clients_that_never_reached_a_broker_leak_nothing() {
         (0..4).for_each(make);
         settle((threads, usize::MAX));
         let before = open();
-        let mut after_first = 0;
+        let (mut heap_before, mut resident_before) = (0, 0);
         for number in 0..clients {
             make(number);
             // Clients are closed in groups of a realistic size.
@@ -74,13 +82,14 @@ fn clients_that_never_reached_a_broker_leak_nothing() {
                 settle(before);
             }
             if number + 1 == FIRST {
-                after_first = resident_kib();
+                (heap_before, resident_before) = (heap_kib(), resident_kib());
             }
         }
         settle(before);
-        let grown = resident_kib().saturating_sub(after_first);
-        println!("{clients} clients: {after_first} KiB after {FIRST}, {grown} KiB more at the end");
-        assert!(grown <= GROWTH_MAX_KIB, "{grown} KiB more after {clients} clients than after {FIRST}");
+        let heap = heap_kib().saturating_sub(heap_before);
+        let resident = resident_kib().saturating_sub(resident_before);
+        println!("{clients} clients: the heap grew by {heap} KiB, and resident memory by {resident} KiB");
+        assert!(heap <= HEAP_GROWTH_MAX_KIB && resident <= RESIDENT_GROWTH_MAX_KIB);
     });
 }
 

@@ -14,6 +14,7 @@ mod examples;
 mod group_examples;
 mod group_faults;
 mod groups;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod leaks;
 mod old_programs;
 mod outages;

@@ -171,8 +171,8 @@ fn endless_groups_of_one_client_stay_within_the_budget() {
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {}
         other => panic!("{other:?}"),
     });
-    // Members that use up the memory of groups get an error that says so.
-    let metadata_bytes = (4_000_000 / names()).max(1000);
+    // Members that use up the memory of groups get an error that says so. That share has 6 MiB.
+    let metadata_bytes = (8_000_000 / names()).max(1000);
     let full = |number| joining(&name(number), metadata_bytes);
     let mut joined = 0;
     flood(&broker, &mut honest, 3, (0..names()).map(full), |answer| match answer.error_code {

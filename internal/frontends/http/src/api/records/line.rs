@@ -219,13 +219,13 @@ mod tests {
 
     #[test]
     fn a_line_says_whether_waiting_for_memory_can_help() {
-        let memory = Arc::new(LineMemory { responses: Budget::new(1000), large: Budget::new(2000) });
-        let taken = memory.responses.try_reserve(1000).unwrap();
+        let memory = Arc::new(LineMemory { responses: Budget::new(1024), large: Budget::new(2048) });
+        let taken = memory.responses.try_reserve(1024).unwrap();
         let mut line = Line { bytes: Vec::new(), held: None, memory, data_max: usize::MAX };
         let error = write_error(line.text("text", "tea").unwrap_err());
         assert!(error.is_short_of_memory && error.message.contains("raise memory.budget"), "{error:?}");
         drop(taken);
         line.text("text", "tea").unwrap();
-        assert!(!write_error(line.grow(2001).unwrap_err()).is_short_of_memory);
+        assert!(!write_error(line.grow(2049).unwrap_err()).is_short_of_memory);
     }
 }
