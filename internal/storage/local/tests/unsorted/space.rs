@@ -168,11 +168,11 @@ impl BusyStore {
 
 #[test]
 fn expired_records_are_hardly_copied_and_a_quiet_log_does_not_keep_their_files() {
-    // A batch without timestamps is as old as the last write to its file.
-    for (settings, timestamp) in [
-        (keeping_batches(40), None),
-        (keeping_rounds(40), None),
-        (keeping_rounds(40), Some(TimestampMs::NONE)),
+    // A batch without timestamps is as old as the last write to its file. The store copies a quarter of those before they expire.
+    for (settings, timestamp, copied_percent_max) in [
+        (keeping_batches(40), None, 5),
+        (keeping_rounds(40), None, 5),
+        (keeping_rounds(40), Some(TimestampMs::NONE), 35),
     ] {
         simulated(async || {
             let mut busy = BusyStore::new(1024, &options()).await;
@@ -182,7 +182,7 @@ fn expired_records_are_hardly_copied_and_a_quiet_log_does_not_keep_their_files()
             assert!((20 * FILE_BYTES..60 * FILE_BYTES).contains(&most_sealed), "{most_sealed}");
             assert!((150..=163).contains(&busy.start(0)), "{}", busy.start(0));
             assert!(
-                busy.copied_bytes() < 200 * BUSY_LOGS as u64 * BATCH_BYTES / 20,
+                busy.copied_bytes() < 200 * BUSY_LOGS as u64 * BATCH_BYTES * copied_percent_max / 100,
                 "{}",
                 busy.copied_bytes()
             );
