@@ -43,7 +43,7 @@ fn kills() {
         let (data, history) = (tempfile::tempdir().unwrap(), History::default());
         let mut broker = Broker::start(data.path());
         prepare(Target::new(broker.address), &history);
-        for _ in 0..Run::sample_or_full(2, CRASHES) {
+        for _ in 0..CRASHES {
             load(Target::new(broker.address), &history, dice, 50 + dice.below(1500), || broker.kill());
             history.record(Event::Crashed { may_lose: false });
             if dice.one_in(3) {
@@ -69,7 +69,7 @@ fn restores() {
         let (mut data, history) = (tempfile::tempdir().unwrap(), History::default());
         let mut broker = Broker::start(data.path());
         prepare(Target::new(broker.address), &history);
-        for _ in 0..Run::sample_or_full(1, RESTORES) {
+        for _ in 0..RESTORES {
             let (backup, more) =
                 (tempfile::tempdir().unwrap(), Duration::from_millis(dice.pick(&[0, 20, 200])));
             load(Target::new(broker.address), &history, dice, 50 + dice.below(700), || {
@@ -91,7 +91,7 @@ fn restores() {
 fn cut_at_random(machine: Machine, dice: &Dice) -> Vec<Event> {
     let (prepared, mut has_sealed) = (machine.run(prepare), false);
     let mut machine = prepared.cut(prepared.steps_from(prepared.events.len())[0], dice.seed(), NOTHING);
-    for _ in 0..Run::sample_or_full(1, CRASHES) {
+    for _ in 0..CRASHES {
         // Recovery finds transactions in segments, in checkpoints or only in the write-ahead log.
         machine.options.run_bytes = dice.pick(&[2 << 10, 16 << 10, 1 << 20]);
         machine.options.checkpoint_interval = Duration::from_millis(dice.pick(&[0, 20, 1000]));

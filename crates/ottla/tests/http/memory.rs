@@ -4,7 +4,6 @@
 
 use ottla_protocol::messages::{api_versions::ApiVersionsRequest, heartbeat::HeartbeatRequest};
 use ottla_records::BatchBuilder;
-use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{eventually, raise_file_limit};
 
 use super::{
@@ -23,7 +22,8 @@ fn check_accounted(web: &Web) {
 
 #[test]
 fn an_idle_connection_takes_at_most_8_kib() {
-    let wanted = sample_or_full(1000, 8000);
+    // With fewer connections, other memory would distort the average.
+    let wanted = 8000;
     // With a low open-file limit, the broker gives less than half of it to connections.
     let count = raise_file_limit().map_or(wanted, |files| (files as usize * 7 / 16 - 150).min(wanted));
     let web = Web::start(&[]);

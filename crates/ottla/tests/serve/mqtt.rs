@@ -108,7 +108,8 @@ fn kills_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
 #[cfg(target_os = "linux")]
 fn an_idle_client_takes_at_most_4_kib() {
     let maximum = ottla_testing_internal::raise_file_limit();
-    let wanted = ottla_sweep::sample_or_full(1000, 5000);
+    // With fewer clients, other memory would distort the average.
+    let wanted = 5000;
     let count = maximum.map_or(wanted, |files| (files as usize * 7 / 16 - 150).min(wanted));
     let dir = dir();
     let broker = Ottla::start(dir.path(), &MQTT);

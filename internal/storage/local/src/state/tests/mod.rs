@@ -28,7 +28,6 @@ use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     CreateTopicError, ManualClock, NewTopic, TopicState, TopicStore, conditions::Conditions,
 };
-use ottla_sweep::sample_or_full;
 use rusqlite::types::ToSql;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -523,10 +522,9 @@ fn the_wal_file_is_written_again_from_its_beginning() {
     let db = fixture.open();
     let wal = fixture.path().with_extension("db-wal");
     let mut longest = 0;
-    let (topics, partitions) = sample_or_full((300, 20), (250, 2000));
     run(async {
-        for number in 0..topics {
-            let id = db.create(numbered(number, partitions)).await.unwrap().id;
+        for number in 0..250 {
+            let id = db.create(numbered(number, 2000)).await.unwrap().id;
             db.mark_deleting(id).await.unwrap();
             db.drop_deleted(id).await.unwrap();
             let len = fs::metadata(&wal).unwrap().len();
