@@ -1,4 +1,4 @@
-//! What happens to events while brokers are started, stopped, silent or refuse them.
+//! Tests the delivery of events while brokers start, stop, stay silent or refuse them.
 
 use std::{io::Write, time::Duration};
 

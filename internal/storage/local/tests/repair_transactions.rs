@@ -1,4 +1,4 @@
-//! What consumers of committed records see after a repair.
+//! Tests which records a consumer of committed records sees after a repair.
 
 use std::{collections::HashMap, fs, path::Path, time::Duration};
 

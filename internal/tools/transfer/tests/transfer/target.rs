@@ -1,4 +1,4 @@
-//! What an import does to an existing data directory.
+//! Tests how an import changes an existing data directory.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
