@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_client::{Kafka, Record, block_on};
-use ottla_simulator::in_own_process;
+use ottla_simulator::{heap_bytes, in_own_process};
 use ottla_testing::{Broker, Proxy};
 use ottla_testing_internal::{TestBroker, eventually, refusing_address};
 
@@ -21,12 +21,6 @@ const FIRST: usize = 1000;
 const HEAP_GROWTH_MAX_KIB: usize = 128;
 /// Resident memory also shows leaked stacks. It varies with the number of threads that happen to run at the same time.
 const RESIDENT_GROWTH_MAX_KIB: usize = 8 << 10;
-
-fn heap_kib() -> usize {
-    // SAFETY: the call has no arguments.
-    let heap = unsafe { libc::mallinfo2() };
-    (heap.uordblks + heap.hblkhd) / 1024
-}
 
 fn resident_kib() -> usize {
     let status = fs::read_to_string("/proc/self/status").unwrap();
@@ -82,11 +76,11 @@ fn clients_that_never_reached_a_broker_leak_nothing() {
                 settle(before);
             }
             if number + 1 == FIRST {
-                (heap_before, resident_before) = (heap_kib(), resident_kib());
+                (heap_before, resident_before) = (heap_bytes(), resident_kib());
             }
         }
         settle(before);
-        let heap = heap_kib().saturating_sub(heap_before);
+        let heap = heap_bytes().saturating_sub(heap_before) / 1024;
         let resident = resident_kib().saturating_sub(resident_before);
         println!("{clients} clients: the heap grew by {heap} KiB, and resident memory by {resident} KiB");
         assert!(heap <= HEAP_GROWTH_MAX_KIB && resident <= RESIDENT_GROWTH_MAX_KIB);

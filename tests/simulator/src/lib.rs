@@ -25,6 +25,8 @@ mod scheduler;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod sockets;
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub use runs::heap_bytes;
 pub use runs::{Outcome, check_seed_repeats, in_own_process, run_seed, seeds, simulate};
 
 /// The time since the simulation began, or zero outside one. Reading it does not change the run, so logs can show it.

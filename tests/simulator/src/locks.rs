@@ -9,10 +9,10 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::calls;
 
-/// The table for this many threads has space for 170.
+/// With this many threads, the table grows enough for 170.
 const THREADS: usize = 86;
 
-/// Lets the table grow in the future, so that no timer expires during the run.
+/// Grows the table while the clock is set ahead, so that no timer expires during the run.
 pub(crate) fn stop_fairness_timers() {
     let all_are_counted = Barrier::new(THREADS);
     let count_thread = || {

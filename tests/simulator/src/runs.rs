@@ -123,8 +123,17 @@ pub fn in_own_process(body: fn()) {
     print!("{output}");
 }
 
+/// The bytes that the process has allocated. The number is exact only inside [`in_own_process`].
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub fn heap_bytes() -> usize {
+    // SAFETY: the call has no arguments.
+    let heap = unsafe { libc::mallinfo2() };
+    heap.uordblks + heap.hblkhd
+}
+
 fn report(seed: u64, Outcome { has_passed, output }: &Outcome) {
-    assert!(has_passed, "{FIRST}={seed} repeats this failure:\n{output}");
+    let sweeps = if ottla_sweep::is_full() { "OTTLA_FULL_SWEEPS=1 " } else { "" };
+    assert!(has_passed, "{sweeps}{FIRST}={seed} repeats this failure:\n{output}");
     print!("seed {seed}: {output}");
 }
 

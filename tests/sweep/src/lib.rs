@@ -2,20 +2,25 @@
 //! `OTTLA_FULL_SWEEPS=1`.
 //!
 //! `.ci/run` does both. During the first run, each sweep adds its name to the file in `OTTLA_SWEEP_NAMES`, and
-//! `.ci/check-sweeps` then repeats these tests. The name comes from the thread, so call these functions on the test's own
+//! the second run repeats these tests. The name comes from the thread, so call these functions on the test's own
 //! thread.
 
 use std::{env, fs::File, io::Write, str::FromStr, thread};
 
-/// The amount for this run.
+/// Whether this run tries the full amounts.
 ///
 /// # Panics
 /// If `OTTLA_FULL_SWEEPS` is set to something other than 0 or 1. A typo must not shorten the run.
-pub fn sample_or_full<T>(sample: T, full: T) -> T {
-    record_test_name();
+pub fn is_full() -> bool {
     let is_full = env::var_os("OTTLA_FULL_SWEEPS").unwrap_or("0".into());
     assert!(is_full == "0" || is_full == "1", "OTTLA_FULL_SWEEPS must be 0 or 1, not {is_full:?}");
-    if is_full == "1" { full } else { sample }
+    is_full == "1"
+}
+
+/// The amount for this run.
+pub fn sample_or_full<T>(sample: T, full: T) -> T {
+    record_test_name();
+    if is_full() { full } else { sample }
 }
 
 /// Like [`sample_or_full`], but a variable can ask for any other amount.

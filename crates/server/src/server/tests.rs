@@ -142,9 +142,6 @@ fn repeated_starts_leave_nothing_behind() {
                 action.sa_sigaction
             }
         };
-        // SAFETY: the call has no arguments.
-        let heap = || unsafe { libc::mallinfo2() };
-        let heap_bytes = || heap().uordblks + heap().hblkhd;
         let (threads, handlers) = (count("/proc/self/task"), (status("SigCgt"), bus_handler()));
         // Libraries keep a little after their first use, such as Tokio's pipe for signals.
         (0..5).for_each(|_| round());
@@ -153,7 +150,7 @@ fn repeated_starts_leave_nothing_behind() {
                 fs::read_dir("/proc/self/fd").unwrap().filter_map(|it| fs::read_link(it.ok()?.path()).ok());
             Vec::from_iter(links)
         };
-        let (open, bytes) = (files(), heap_bytes());
+        let (open, bytes) = (files(), ottla_simulator::heap_bytes());
         for _ in 0..ottla_sweep::sample_or_full(5, 100) {
             round();
             assert_eq!(files(), open);
@@ -161,7 +158,7 @@ fn repeated_starts_leave_nothing_behind() {
         // The system lists a thread for a moment after it was joined.
         assert!(ottla_testing_internal::eventually(|| count("/proc/self/task") == threads));
         assert_eq!((status("SigCgt"), bus_handler()), handlers);
-        let grown = heap_bytes().saturating_sub(bytes);
+        let grown = ottla_simulator::heap_bytes().saturating_sub(bytes);
         println!("the heap has grown by {grown} bytes");
         assert!(grown < 64 << 10);
     });
