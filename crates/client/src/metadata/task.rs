@@ -384,7 +384,8 @@ mod tests {
 
     #[test]
     fn callers_keep_their_own_deadlines_if_connections_are_refused() {
-        let refused = ottla_testing_internal::refusing_address();
-        check_that_callers_keep_their_own_deadlines(refused);
+        let not_listening = tokio::net::TcpSocket::new_v4().unwrap();
+        not_listening.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        check_that_callers_keep_their_own_deadlines(not_listening.local_addr().unwrap());
     }
 }

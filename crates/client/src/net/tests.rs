@@ -16,7 +16,7 @@ use ottla_protocol::{
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     runtime::Handle,
     sync::oneshot::Receiver,
     time::Instant,
@@ -274,7 +274,9 @@ async fn a_dead_broker_causes_few_metadata_requests() {
     let port = listener.local_addr().unwrap().port();
     let builder = Kafka::builder([format!("127.0.0.1:{port}")]).call_timeout(Duration::from_secs(1));
     let kafka = builder.on_current_runtime().build().unwrap();
-    let refused = ottla_testing_internal::refusing_address().port();
+    let not_listening = TcpSocket::new_v4().unwrap();
+    not_listening.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let refused = not_listening.local_addr().unwrap().port();
     let broker = |node_id, port: u16| MetadataResponseBroker {
         node_id,
         host: "127.0.0.1".into(),
