@@ -106,15 +106,15 @@ async fn add(name: &str, data: &Path) -> Result<Outcome, UserError> {
     // Opened first, so that nobody types a password in vain.
     let state = IdleState::open_or_create(data).map_err(|error| opening(data, error))?;
     let password = password::read(name)?;
-    let users = state.security().load_security().await?.users;
-    let exists = users.iter().any(|user| user.name == name);
-    let others = users.iter().filter(|user| user.name != name).count();
+    let stored = state.security().load_security().await?;
+    let exists = stored.users.iter().any(|user| user.name == name);
+    let others = stored.users.iter().filter(|user| user.name != name).count();
     if others + Mechanism::ALL.len() > USERS_MAX {
         return Err(UserError::Full);
     }
     let credentials = credentials(&password, &SystemRandom::open()?);
     let rows = credentials.iter().map(|it| user_row(name, it)).collect();
-    state.set_users(rows).await.map_err(UserError::Data)?;
+    state.set_users(&stored, rows).await.map_err(UserError::Data)?;
     Ok(if exists { Outcome::Changed(name.into()) } else { Outcome::Added(name.into()) })
 }
 

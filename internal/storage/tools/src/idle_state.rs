@@ -7,7 +7,9 @@ use std::{
     sync::Arc,
 };
 
-use ottla_storage::{AccessMark, IfMarked, SecurityChange, SecurityStore, StateStoreError, UserRow};
+use ottla_storage::{
+    AccessMark, IfMarked, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
+};
 use ottla_storage_local::{
     LocalStorageError, RealDisk, RecoveryError, STATE_FILE, StateDb,
     formats::{
@@ -74,9 +76,8 @@ impl IdleState {
         &self.state
     }
 
-    /// Adds these passwords, or replaces them.
-    pub async fn set_users(&self, users: Vec<UserRow>) -> Result<(), IdleStateError> {
-        let stored = self.security().load_security().await?;
+    /// Adds these passwords, or replaces them. `stored` is the present content of [`security`](Self::security).
+    pub async fn set_users(&self, stored: &SecurityRows, users: Vec<UserRow>) -> Result<(), IdleStateError> {
         // Without a mark, the data would look like secured data of an older version.
         if stored.users.is_empty() && stored.acls.is_empty() {
             write_access(&RealDisk::new(false), &self.dir, &AccessMark::Open, IfMarked::Keep)

@@ -56,7 +56,9 @@ impl Stored {
             self.create_dir()?;
             self.set_follows_kafka(follows_kafka)?;
         }
-        Ok(block_on(IdleState::open_or_create(&self.dir)?.set_users(users))??)
+        let state = IdleState::open_or_create(&self.dir)?;
+        let stored = block_on(state.security().load_security())??;
+        Ok(block_on(state.set_users(&stored, users))??)
     }
 
     fn create_dir(&self) -> io::Result<()> {
