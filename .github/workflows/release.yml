@@ -45,11 +45,14 @@ jobs:
           mkdir -p target/assets
           packaging/sources target/assets/ottla-glibc-sources-${{ matrix.platform }}.tar libc6-dev
       - name: Test storage
-        run: cargo test --locked -p ottla-storage -p ottla-storage-local -p ottla-storage-tools
+        run: OTTLA_FULL_SWEEPS=1 cargo test --locked -p ottla-storage -p ottla-storage-local -p ottla-storage-tools
       - run: packaging/build
       - name: Compare the version with the tag
         if: github.event_name == 'push'
         run: test "$("$BINARY" --version)" = "ottla ${GITHUB_REF_NAME#v}"
+      - name: Check that the API of the release is listed
+        if: github.event_name == 'push' && !contains(github.ref_name, '-')
+        run: test -e ".ci/api/listings/${GITHUB_REF_NAME#v}.txt" && test ! -s .ci/api/listings/unreleased.txt
       - name: Produce, kill and consume
         run: packaging/smoke "$BINARY"
       - run: packaging/archive "$BINARY" target/assets
