@@ -8,6 +8,7 @@ use ottla_engine::{
 };
 
 #[derive(Clone)]
+#[non_exhaustive]
 pub struct ConfiguredUser {
     /// The name of the listener, in lower case.
     pub listener: String,
@@ -15,6 +16,18 @@ pub struct ConfiguredUser {
     pub password: String,
     /// Whether the password also works with SCRAM, and not only with PLAIN.
     pub allows_scram: bool,
+}
+
+impl ConfiguredUser {
+    /// A user whose password works only with PLAIN.
+    pub fn plain(listener: &str, name: &str, password: &str) -> Self {
+        Self { listener: listener.into(), name: name.into(), password: password.into(), allows_scram: false }
+    }
+
+    /// A user whose password works with PLAIN and with SCRAM.
+    pub fn plain_and_scram(listener: &str, name: &str, password: &str) -> Self {
+        Self { allows_scram: true, ..Self::plain(listener, name, password) }
+    }
 }
 
 /// The credentials by listener and user.

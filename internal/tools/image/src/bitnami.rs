@@ -216,8 +216,8 @@ pub fn users(
     let mut users = Vec::new();
     for listener in listeners {
         let broker = broker.iter().filter(|_| listener.eq_ignore_ascii_case(between_brokers));
-        for (name, password) in clients.iter().chain(broker).cloned() {
-            users.push(ConfiguredUser { listener: listener.clone(), name, password, allows_scram: true });
+        for (name, password) in clients.iter().chain(broker) {
+            users.push(ConfiguredUser::plain_and_scram(listener, name, password));
         }
     }
     users

@@ -96,13 +96,7 @@ pub fn users(
         }
         return Vec::new();
     };
-    let user = |listener| ConfiguredUser {
-        listener,
-        name: name.into(),
-        password: password.into(),
-        allows_scram: true,
-    };
-    listeners.iter().cloned().map(user).collect()
+    listeners.iter().map(|listener| ConfiguredUser::plain_and_scram(listener, name, password)).collect()
 }
 
 /// The line, name and value of each property in `.bootstrap.yaml`. Its values are only scalars and lists of them.

@@ -110,12 +110,7 @@ fn plain_users(modules: &[LoginModule], listener: &str, findings: &mut Findings)
             check_password(password)
         };
         match checked {
-            Ok(()) => users.push(ConfiguredUser {
-                listener: listener.into(),
-                name: name.into(),
-                password: password.clone(),
-                allows_scram: false,
-            }),
+            Ok(()) => users.push(ConfiguredUser::plain(listener, name, password)),
             Err(why) => findings.refuse_if_strict(format!("the password of the JAAS user {name:?} {why}")),
         }
     }
