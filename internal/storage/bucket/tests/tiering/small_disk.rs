@@ -76,6 +76,7 @@ fn topics_outgrow_the_disk_without_a_refused_write() {
             assert_eq!(small.write(2 * RECORDS_PER_DISK), Ok(()), "{logs} logs");
             small.check();
             let local: u64 = small.logs.iter().map(|log| small.store.log(*log).local_size()).sum();
+            // Without sorting, the reserve takes another 3 MiB, and these large batches fill only two thirds of a sealed file.
             let least = if matches!(sorting, Sorting::Never) { SIZE / 5 } else { SIZE / 4 };
             assert!(local > least, "the newest records stay, but {logs} logs have {local} bytes");
         });

@@ -168,21 +168,24 @@ impl BusyStore {
 
 #[test]
 fn expired_records_are_hardly_copied_and_a_quiet_log_does_not_keep_their_files() {
-    // A batch without timestamps is as old as the last write to its file. The store copies a quarter of those before they expire.
-    for (settings, timestamp, copied_percent_max) in [
-        (keeping_batches(40), None, 5),
-        (keeping_rounds(40), None, 5),
-        (keeping_rounds(40), Some(TimestampMs::NONE), 35),
+    // A batch without timestamps is as old as the last write to its file.
+    for (settings, timestamp) in [
+        (keeping_batches(40), None),
+        (keeping_rounds(40), None),
+        (keeping_rounds(40), Some(TimestampMs::NONE)),
     ] {
         simulated(async || {
             let mut busy = BusyStore::new(1024, &options()).await;
-            busy.set_busy_logs(&settings);
             busy.timestamp = timestamp;
-            let most_sealed = busy.produce(200).await;
+            // Until a log is postponed, each check of retention writes its batches without timestamps to a segment.
+            let rounds_to_postpone = if timestamp.is_some() { 20 } else { 0 };
+            busy.produce(rounds_to_postpone).await;
+            busy.set_busy_logs(&settings);
+            let most_sealed = busy.produce(200 - rounds_to_postpone).await;
             assert!((20 * FILE_BYTES..60 * FILE_BYTES).contains(&most_sealed), "{most_sealed}");
             assert!((150..=163).contains(&busy.start(0)), "{}", busy.start(0));
             assert!(
-                busy.copied_bytes() < 200 * BUSY_LOGS as u64 * BATCH_BYTES * copied_percent_max / 100,
+                busy.copied_bytes() < 200 * BUSY_LOGS as u64 * BATCH_BYTES / 20,
                 "{}",
                 busy.copied_bytes()
             );
