@@ -67,7 +67,7 @@ impl Run {
         env::var_os("OTTLA_SEEDS").is_some()
     }
 
-    /// Only the usual seed has a sample. So `OTTLA_SEED` repeats any other seed as `OTTLA_SEEDS` has run it.
+    /// Only seed 0 is sampled. Other seeds always run in full, so `OTTLA_SEED` reproduces their failures.
     pub fn sample_or_full<T>(sample: T, full: T) -> T {
         if Self::is_long() || seeds(1).start != 0 { full } else { ottla_sweep::sample_or_full(sample, full) }
     }

@@ -172,7 +172,7 @@ fn endless_groups_of_one_client_stay_within_the_budget() {
         other => panic!("{other:?}"),
     });
     // Members that use up the memory of groups get an error that says so. That share has 6 MiB.
-    let metadata_bytes = (8_000_000 / names()).max(1000);
+    let metadata_bytes = if names() < 4000 { 8_000_000 / names() } else { 1000 };
     let full = |number| joining(&name(number), metadata_bytes);
     let mut joined = 0;
     flood(&broker, &mut honest, 3, (0..names()).map(full), |answer| match answer.error_code {

@@ -30,7 +30,7 @@ impl Caller for Anybody {
     fn audit(&self, _: &'static str, _: &str) {}
 }
 
-/// May do everything but this.
+/// A caller with every permission except this one.
 struct Without(Action, &'static str);
 
 impl Caller for Without {
