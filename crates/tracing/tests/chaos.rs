@@ -2,7 +2,8 @@
 
 use std::{collections::HashMap, env, io::Write, time::Duration};
 
-use ottla_testing::{Cluster, Proxy};
+use ottla_testing::{Action, ApiKey, Cluster, Filter, Proxy};
+use ottla_testing_internal::eventually;
 use ottla_tracing::Fallback;
 use tracing::Level;
 
@@ -73,6 +74,21 @@ fn each_event_has_one_outcome_during_random_faults() {
         (0..logged).find(|number| in_kafka.binary_search(number).is_err() && !in_fallback.contains(number));
     assert_eq!(missing, None);
     assert!(counters.delivered <= in_kafka.len() as u64);
+}
+
+/// The first event of a sink is a probe.
+#[test]
+fn a_probe_without_an_answer_is_not_written_twice() {
+    let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
+    let _hook = cluster.on_request(Filter::api(ApiKey::PRODUCE), Action::LoseAnswer);
+    let path = directory.path().join("fallback.log");
+    let builder =
+        sink(&cluster).property("request.timeout.ms", "1000").property("delivery.timeout.ms", "2000");
+    let (sink, _guard) = builder.fallback(Fallback::file(&path)).build().unwrap();
+    writeln!(sink.writer(Level::INFO), "7").unwrap();
+    let in_kafka = || numbers(&lines(&cluster.records(TOPIC, 0)));
+    assert!(eventually(|| in_kafka().len() + sink.counters().fallback.info as usize >= 2));
+    assert_eq!(in_kafka(), [7]);
 }
 
 fn mend(cluster: &Cluster, proxies: &HashMap<i32, Proxy>) {

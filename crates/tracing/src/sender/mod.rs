@@ -21,7 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_client::{
-    Error, ErrorKind, Kafka, Producer, Record,
+    Error, ErrorKind, Kafka, Producer, Record, Written,
     producer::{Delivery, Header, RecordMetadata, SendError},
 };
 use tokio::time::{sleep, sleep_until};
@@ -311,7 +311,7 @@ impl Sender {
         self.undelivered.warn(&what);
     }
 
-    /// Processes the outcome of the probe. Returns whether its event is handled: it is in Kafka, can never be
+    /// Processes the outcome of the probe. Returns whether its event is handled: it may be in Kafka, can never be
     /// accepted, or is no longer held by the sink.
     fn probe_settled(&mut self, settled: Result<RecordMetadata, SendError>) -> bool {
         let is_in_hand = self.probe.take().is_some_and(|probe| probe.is_in_hand);
@@ -327,7 +327,10 @@ impl Sender {
         }
         let kind = failed.kind();
         let is_about_the_event = matches!(kind, ErrorKind::InvalidRecord | ErrorKind::Broker);
-        if is_about_the_event || !is_in_hand {
+        // Another attempt would have new sequence numbers, so Kafka could not detect a duplicate.
+        let may_be_written = failed.error().written() == Some(Written::Maybe);
+        let is_given_up = is_about_the_event || may_be_written || !is_in_hand;
+        if is_given_up {
             self.undelivered.divert_record(failed.record());
         }
         if kind == ErrorKind::InvalidRecord {
@@ -335,7 +338,7 @@ impl Sender {
         } else {
             self.kafka_failed(failed.error());
         }
-        is_about_the_event || !is_in_hand
+        is_given_up
     }
 
     fn kafka_works(&mut self) {
