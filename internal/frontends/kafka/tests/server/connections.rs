@@ -39,7 +39,7 @@ fn check_ended(why: &str, send: impl FnOnce(&mut TestClient)) {
     send(&mut client);
     client.expect_close();
     let peer = client.local_address().to_string();
-    let lines = log.lines(&[&peer]);
+    let lines = log.lines(&["connection closed", &peer]);
     assert!(lines.len() == 1 && lines[0].contains(why), "{why:?} expected: {lines:?}");
 }
 

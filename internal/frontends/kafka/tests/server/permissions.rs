@@ -393,7 +393,7 @@ fn the_audit_log_has_denials_and_changes() {
     let topic = Topic { name: "forged\n\"line\"", id: Uuid::default() };
     produce(&mut sessions.alice, 9, &topic, 0, &batch(&["a"]));
     let alice = sessions.alice.local_address().to_string();
-    let lines = log.lines(&["ottla_audit", "denied", &alice]);
+    let lines = log.lines(&["ottla_audit", "denied", "forged", &alice]);
     let [line] = &lines[..] else { panic!("{lines:?}") };
     for part in
         [r#"user="User:alice""#, r#"operation="WRITE""#, r#"resource="TOPIC""#, r#"name="forged\n\"line\"""#]

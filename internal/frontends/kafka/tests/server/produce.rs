@@ -126,7 +126,8 @@ fn an_error_with_acks_0_closes_the_connection() {
         silent.acks = 0;
         let _ = client.send(version, &silent);
         client.expect_close();
-        let lines = log.lines(&[&client.local_address().to_string()]);
+        let lines =
+            log.lines(&["connection closed", "expects no response", &client.local_address().to_string()]);
         assert!(lines.len() == 1 && lines[0].contains("UNKNOWN_TOPIC_OR_PARTITION"), "{lines:?}");
         // The other partition is appended anyway, but the close does not wait for that.
         let appended = broker.broker().topics().named("a").unwrap().partitions[0].clone();

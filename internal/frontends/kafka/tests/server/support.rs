@@ -165,8 +165,8 @@ impl Log {
         Self { from: LINES.lock().unwrap().len() }
     }
 
-    /// Waits for a line that contains all of these words, and returns all such lines. Use the address of the
-    /// test's own connection to exclude the lines of other tests.
+    /// Waits for a line that contains all of these words, and returns all such lines. The address of the test's own
+    /// connection excludes most lines of other tests. Add other words too, because connections to two brokers can share an address.
     pub fn lines(&self, words: &[&str]) -> Vec<String> {
         let found = |lines: &str| -> Vec<String> {
             // An address may be a prefix of another address.
