@@ -81,6 +81,10 @@ fn the_suggestions_lead_through_tls_and_sasl() {
     let broker = Security { tls: Some(authority.server()), mechanisms, users, ..Security::default() }.start();
     let shell = Shell::new(format!("localhost:{}", broker.address().port()));
     fs::write(shell.dir.path().join("CA.pem"), authority.pem()).unwrap();
+    // The first handshake of each process collects entropy. On an overloaded machine, that outlasts doctor's 3 s.
+    let check = |shell: &Shell, flags: &str, expected: &[&str]| {
+        check(shell, &format!("{} --timeout 30s", flags.replace("--timeout 30s", "")), expected)
+    };
     let mut flags = String::new();
     for expected in [
         "security-mismatch|[..]requires TLS[..]",

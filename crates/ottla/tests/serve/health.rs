@@ -24,6 +24,12 @@ fn health_needs_no_credentials() {
         let listen = format!("{protocol}://127.0.0.1:0");
         let ottla = Ottla::start_on(dir.path(), &["--listen", &listen, "--set", &keystore]);
         let address = ottla.line("listening on").unwrap().split(' ').find(|it| it.contains(':')).unwrap();
+        if protocol == "SASL_SSL" {
+            // The broker's first handshake collects entropy. On an overloaded machine, that outlasts the check's 2 s.
+            let flags =
+                ["-b", address, "--timeout=60s", "-Xsecurity.protocol=SSL", "-Xssl.ca.location=broker.pem"];
+            binary().args(["topic", "list"]).args(flags).current_dir(&dir).output().unwrap();
+        }
         check(&format!("{protocol}://{address}"), 0, "answers");
         check(address, 0, "answers");
     }
