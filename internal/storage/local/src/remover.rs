@@ -326,7 +326,7 @@ impl Remover {
         for log in &logs {
             // Wait for a write in progress. Later writers find that the log is deleted. Release the lock at once, or the
             // flusher and all producers could wait for the removal.
-            drop(log.lock_files());
+            drop(log.write_lock());
             self.files.clone().remove_log(log.id(), &mut |file| self.add(file))?;
             // In this order, the limit for the whole disk always knows that these bytes will be free.
             self.removals.state.lock().unfreed_bytes = self.freeing.bytes();
@@ -460,7 +460,7 @@ mod tests {
                 thread::yield_now();
             }
             scope.spawn(|| {
-                drop(log.lock_files());
+                drop(log.write_lock());
                 locked.send(()).unwrap();
             });
             let outcome = is_locked.recv_timeout(Duration::from_secs(30));

@@ -285,7 +285,7 @@ impl LogStore {
         for (id, log) in logs {
             next.insert(id, log.next);
             let log = Arc::new(LocalLog::new(id, log.view, LogSettings::default(), readers.clone()));
-            if log.with(|view| view.flushed_end < view.high_watermark) && log.queue() {
+            if log.view(|view| view.flushed_end < view.high_watermark) && log.queue() {
                 flush_queue.push(log.clone());
             }
             if behind.contains(&id) {
@@ -559,8 +559,8 @@ impl LogStore {
     }
 
     pub fn sorting_metrics(&self) -> SortingMetrics {
-        let postponed = |view: &mut LogView| if view.is_postponed() { view.unflushed_bytes() } else { 0 };
-        let unsorted_bytes = self.logs.lock().values().map(|log| log.with(postponed)).sum();
+        let postponed = |view: &LogView| if view.is_postponed() { view.unflushed_bytes() } else { 0 };
+        let unsorted_bytes = self.logs.lock().values().map(|log| log.view(postponed)).sum();
         SortingMetrics { unsorted_bytes, sealed_bytes: self.readers.files.sealed.bytes() }
     }
 
@@ -641,8 +641,7 @@ impl LogStore {
             if forgotten.await.is_err() {
                 return Err(StorageError::Failed("the store was shut down".into()));
             }
-            let dropped = log.with(|view| view.drop_unflushed());
-            drop(dropped);
+            log.state.delete();
             removals.remove_log(log);
             Ok(())
         }

@@ -2,8 +2,6 @@
 //!
 //! A restore needs every batch, even a deleted one, to follow transactions. So uncopied batches are *held* for a limited time:
 //! the log start may pass them, but nothing removes or compacts their bytes.
-//!
-//! A thread takes the lock of the changes before the lock of any view.
 
 use std::{
     collections::HashMap,
@@ -173,5 +171,5 @@ impl LogChange {
 }
 
 fn offsets_of(log: &LocalLog) -> Range<Offset> {
-    log.with(|view| view.log_start..view.high_watermark)
+    log.view(|view| view.log_start..view.high_watermark)
 }

@@ -131,7 +131,7 @@ impl Capture {
     /// Call this before the checkpoint of a base, and keep the result until its cut is taken.
     pub fn hold_tails(&self) -> TailHold {
         let starts =
-            self.live_logs().iter().map(|log| (log.id(), log.with(|view| view.tail_start()))).collect();
+            self.live_logs().iter().map(|log| (log.id(), log.view(|view| view.tail_start()))).collect();
         self.changes.lock().hold_tails(starts)
     }
 

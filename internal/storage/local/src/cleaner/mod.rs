@@ -107,7 +107,7 @@ impl Cleaner {
                 if self.pacer.is_stopped() || self.faults.first().is_some() {
                     return;
                 }
-                let first_segment = || log.with(|view| view.segments.first().map(|first| first.base()));
+                let first_segment = || log.view(|view| view.segments.first().map(|first| first.base()));
                 let first_before = first_segment();
                 let visited = self.visit(&log);
                 let mut failed = team.failed.lock();
@@ -152,9 +152,9 @@ impl Cleaner {
     /// Runs a round if one is due, and returns the time until the next visit.
     fn visit(&mut self, log: &Arc<LocalLog>) -> io::Result<Duration> {
         let Some(compaction) = log.settings().compaction else { return Ok(Duration::MAX) };
-        let _rewriting = log.rewriting.lock();
+        let log = &log.lease();
         // A round needs all segments, so it waits for their download.
-        if log.with(|view| view.segments.iter().any(|segment| segment.is_remote())) {
+        if log.view(|view| view.segments.iter().any(|segment| segment.is_remote())) {
             return Ok(Duration::MAX);
         }
         let now = self.time.now_for_compaction(&compaction);

@@ -51,7 +51,7 @@ impl Cleaner {
             },
         )?;
 
-        let (segments, last_stable, checkpointed) = log.with(|view| {
+        let (segments, last_stable, checkpointed) = log.view(|view| {
             let closed =
                 view.segments.windows(2).map(|pair| Closed { segment: pair[0].clone(), end: pair[1].base() });
             (Vec::from_iter(closed), view.bounds().last_stable, view.checkpointed_segment)
@@ -71,7 +71,7 @@ impl Cleaner {
 
     /// Sorts the records that a log has from before its topic was compacted. Under an endless load, the flusher never would.
     fn sort(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
-        let Some(unsorted) = log.with(|view| view.unsorted) else { return Ok(()) };
+        let Some(unsorted) = log.view(|view| view.unsorted) else { return Ok(()) };
         // These copies free no file. With little space, the flusher sorts all logs together instead.
         while !self.pacer.is_stopped()
             && !self.files.sealed.space.is_urgent()
@@ -83,7 +83,7 @@ impl Cleaner {
 
     /// Skips a log with unsorted records, because nothing could interrupt their copy.
     fn flush_tail(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
-        match log.with(|view| view.unsorted) {
+        match log.view(|view| view.unsorted) {
             None => self.writer.flush_log(log, 0, &|| Backlog::HALF),
             Some(_) => Ok(()),
         }
@@ -97,7 +97,7 @@ impl Cleaner {
         compaction: &Compaction,
         wall_time: TimestampMs,
     ) -> io::Result<()> {
-        let (first, is_old, bytes) = log.with(|view| {
+        let (first, is_old, bytes) = log.view(|view| {
             let bytes = view.active.map_or(0, |it| it.len) + view.tail_bytes as u64;
             (view.first_time(), view.spans_more_than(settings.segment_age), bytes)
         });

@@ -11,7 +11,7 @@ use ottla_storage::Log;
 use super::Cleaner;
 use crate::{
     full_disk::is_full,
-    log::LocalLog,
+    log::Lease,
     segment::{OpenParts, Segment, files::Part, swap},
 };
 
@@ -22,7 +22,7 @@ impl Cleaner {
     /// Returns the length of the new segment at `base`. Removes its files if writing them has failed.
     pub(super) fn replace(
         &self,
-        log: &Arc<LocalLog>,
+        log: &Lease<'_>,
         base: Offset,
         written: io::Result<Replacement>,
     ) -> io::Result<u64> {
@@ -31,7 +31,7 @@ impl Cleaner {
         replaced
     }
 
-    fn commit(&self, log: &Arc<LocalLog>, base: Offset, written: io::Result<Replacement>) -> io::Result<u64> {
+    fn commit(&self, log: &Lease<'_>, base: Offset, written: io::Result<Replacement>) -> io::Result<u64> {
         let Self { files, faults, retention, .. } = self;
         let prepared = written.and_then(|(old, new)| Ok((self.claim(log, &old)?, old, new)));
         // If the new files stay, the next attempt or the next start removes them.
@@ -46,23 +46,23 @@ impl Cleaner {
             // Only the rename can report a full disk, and then nothing is committed.
             if is_full(error) {
                 drop(swap::discard(files, log.id(), base));
-                log.with(|view| view.is_swapping = false);
-                retention.remove_segments(log.clone());
+                log.state.end_swap(log);
+                retention.remove_segments(Arc::clone(log));
             } else {
                 fail(error);
             }
         })?;
         self.swap(log, old, open, new).inspect_err(fail)?;
-        log.with(|view| view.is_swapping = false);
-        retention.remove_segments(log.clone());
+        log.state.end_swap(log);
+        retention.remove_segments(Arc::clone(log));
         Ok(len)
     }
 
     /// Opens the files of the old segments, and keeps retention away from them. Fails if they must not be replaced any more.
-    fn claim(&self, log: &LocalLog, old: &[Arc<Segment>]) -> io::Result<Vec<OpenParts>> {
+    fn claim(&self, log: &Lease<'_>, old: &[Arc<Segment>]) -> io::Result<Vec<OpenParts>> {
         let open = |segment: &Arc<Segment>| {
             // A base in the bucket may still need the aborted transactions.
-            let has_aborted = log.with(|view| view.transactions.index_mut(segment.base()).is_some());
+            let has_aborted = log.view(|view| view.transactions.index(segment.base()).is_some());
             let parts = Part::ALWAYS.into_iter().chain(has_aborted.then_some(Part::TxnIndex));
             let parts = parts.map(|part| Ok((part, self.files.of(segment, part)?)));
             parts
@@ -72,17 +72,13 @@ impl Cleaner {
                 .collect()
         };
         let open = old.iter().map(open).collect::<io::Result<_>>()?;
-        let is_claimed = log.with(|view| {
-            view.is_swapping = view.segments.first().is_some_and(|first| first.base() <= old[0].base());
-            view.is_swapping
-        });
-        if is_claimed { Ok(open) } else { Err(ErrorKind::Interrupted.into()) }
+        if log.state.begin_swap(log, old) { Ok(open) } else { Err(ErrorKind::Interrupted.into()) }
     }
 
     /// Completes a committed swap.
     fn swap(
         &self,
-        log: &Arc<LocalLog>,
+        log: &Lease<'_>,
         old: Vec<Arc<Segment>>,
         open: Vec<OpenParts>,
         new: Segment,
@@ -90,14 +86,7 @@ impl Cleaner {
         let (Self { files, removals, writer, .. }, base) = (self, new.base());
         old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
         swap::move_in(files, log.id(), base)?;
-        // The flusher must not be adding to the `.txnindex` of an old segment.
-        let writing = log.lock_files();
-        log.with(|view| {
-            let at = view.segments.partition_point(|segment| segment.base() < base);
-            view.segments.splice(at..at + old.len(), [Arc::new(new)]);
-            view.forget_removed_indexes();
-        });
-        drop(writing);
+        log.state.replace(log, &log.write_lock(), old.len(), new);
         writer.flush_queue.mark_changed(log);
         swap::finish(files, log.id(), base, old.into_iter().skip(1).map(|segment| segment.base()))?;
         removals.free(open.into_iter().flatten().map(|(_, file)| file));

@@ -25,7 +25,11 @@ use super::{
     replace::Replacement,
     source::Source,
 };
-use crate::{arena::Loan, log::LocalLog, segment::cleaned::Cleaned};
+use crate::{
+    arena::Loan,
+    log::{Lease, LocalLog},
+    segment::cleaned::Cleaned,
+};
 
 /// The most segments that become one. Their files are open during the swap.
 const MERGED_MAX: usize = 8;
@@ -50,7 +54,7 @@ impl Cleaner {
     /// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
     pub(super) fn clean(
         &self,
-        log: &Arc<LocalLog>,
+        log: &Lease<'_>,
         plan: LogPlan,
         dirty: Range<Offset>,
         now: WallTime,

@@ -12,7 +12,7 @@ use super::{
     source::{Cut, Source},
 };
 use crate::{
-    log::LocalLog,
+    log::{Lease, LocalLog},
     segment::{
         Segment,
         cleaned::Cleaned,
@@ -50,7 +50,7 @@ impl Cleaner {
     }
 
     /// Frees the bytes before the cut. The log start must have reached it durably.
-    pub(crate) fn shorten(&self, log: &Arc<LocalLog>, closed: &Closed, cut: Cut) -> io::Result<()> {
+    pub(crate) fn shorten(&self, log: &Lease<'_>, closed: &Closed, cut: Cut) -> io::Result<()> {
         let written = self.copy_end(log, closed, cut).map(|new| (vec![closed.segment.clone()], new));
         self.replace(log, closed.segment.base(), written).map(drop)
     }

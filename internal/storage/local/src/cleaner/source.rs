@@ -144,7 +144,7 @@ impl<'a> Source<'a> {
 
     fn search_aborted(&mut self, from: Offset) -> io::Result<()> {
         let mut search = AbortedSearch::new(from..self.closed.end, ABORTED_AT_ONCE);
-        let indexes = self.log.with(|view| view.search_aborted(&mut search));
+        let indexes = self.log.view(|view| view.search_aborted(&mut search));
         let search =
             self.cleaner.readers.find_aborted(self.log, &indexes, search).map_err(|error| match error {
                 ReadError::OutOfRange { .. } => ErrorKind::Interrupted.into(),

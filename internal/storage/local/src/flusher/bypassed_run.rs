@@ -17,7 +17,7 @@ use crate::{
 
 /// Whether a log takes runs. The run of a postponed log would have to wait until all its earlier records are sorted.
 pub(crate) fn can_bypass(log: &LocalLog) -> bool {
-    !log.is_deleted() && !log.with(|view| view.is_postponed())
+    !log.is_deleted() && !log.view(|view| view.is_postponed())
 }
 
 impl RunWriter {
@@ -31,13 +31,13 @@ impl RunWriter {
     ) -> io::Result<Option<(usize, ActiveSegment)>> {
         let _commit = self.files.gate.begin_commit(batches.iter().map(|batch| batch.bytes.len()).sum());
         self.flush_log(log, 0, &|| Backlog::URGENT)?;
-        let mut padding = log.lock_files();
+        let mut writing = log.write_lock();
         let Some(first) = batches.first().filter(|_| can_bypass(log)) else { return Ok(None) };
         let settings = self.settings(log);
-        let active = self.segment_for(log, &settings, first, &mut padding)?;
+        let active = self.segment_for(log, &settings, first, &mut writing)?;
         // These batches never enter the tail, so waiting consumers need them in the page cache.
         let mode = WriteMode { is_awaited: log.is_recently_read() || log.watchers() != 0, has_turn: false };
-        let (count, reached) = self.writer.append(log, &active, &settings, batches, mode, &mut padding)?;
+        let (count, reached) = self.writer.append(log, &active, &settings, batches, mode, &mut writing)?;
         self.flush_queue.mark_written(log.id(), active.base);
         self.sync(log, active.base)?;
         self.flush_queue.add_bypassed(reached.len - active.len);
@@ -47,7 +47,7 @@ impl RunWriter {
     /// Syncs all that a start needs to find the records of a log. That excludes the indexes of its `active` segment.
     fn sync(&self, log: &LocalLog, active: Offset) -> io::Result<()> {
         let (files, id) = (&self.files, log.id());
-        let (synced, closed) = log.with(|view| {
+        let (synced, closed) = log.view(|view| {
             let closed = view.segments.iter().rev().skip(1).map(|segment| segment.base());
             (
                 view.synced_segment,
@@ -70,7 +70,7 @@ impl RunWriter {
             files.disk().sync_dir(files.root())?;
         }
         files.writeback().check_log(id)?;
-        log.with(|view| view.synced_segment = Some(active));
+        log.state.mark_synced(Some(active));
         Ok(())
     }
 }

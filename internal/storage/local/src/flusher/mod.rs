@@ -171,7 +171,7 @@ impl Flusher {
         let mut needs_sealing = false;
         for log in unflushed.values() {
             let (bytes, oldest, waiting, is_postponed) =
-                log.with(|view| (view.tail_bytes, view.oldest_wal(), view.tail.len(), view.is_postponed()));
+                log.view(|view| (view.tail_bytes, view.oldest_wal(), view.tail.len(), view.is_postponed()));
             entries += waiting;
             let is_old = oldest.is_some_and(|sequence| sequence < before);
             if is_postponed || self.postpones(log, bytes / waiting.max(1)) {
@@ -197,7 +197,7 @@ impl Flusher {
             self.flush_all(others.into_iter().map(|log| (log.clone(), 0)).collect(), entries)?;
         }
         unflushed
-            .retain(|_, log| !log.is_deleted() && log.with(|view| view.flushed_end < view.high_watermark));
+            .retain(|_, log| !log.is_deleted() && log.view(|view| view.flushed_end < view.high_watermark));
         Ok(())
     }
 
@@ -230,9 +230,9 @@ impl Flusher {
         }
         let position = |entry: &TailEntry| entry.wal.header.sequence * self.sorter.policy.file_len + entry.at;
         for kept in [limit / 4, limit / 8, 0].into_iter().take_while(|_| self.lacks_memory(entries)) {
-            let newest = logs.iter().filter_map(|log| log.with(|view| view.tail.back().map(position))).max();
+            let newest = logs.iter().filter_map(|log| log.view(|view| view.tail.back().map(position))).max();
             let is_old = |entry: &TailEntry| kept == 0 || Some(position(entry) + kept as u64) <= newest;
-            logs.iter().for_each(|log| log.with(|view| view.postpone(is_old)));
+            logs.iter().for_each(|log| log.state.postpone(is_old));
         }
     }
 
@@ -241,7 +241,7 @@ impl Flusher {
             return Ok(());
         };
         if let Some(conditions) = writer.files.sealed.conditions() {
-            let next_to_flush = |id| Some(unflushed.get(&id)?.with(|view| view.flushed_end));
+            let next_to_flush = |id| Some(unflushed.get(&id)?.view(|view| view.flushed_end));
             self.flush_queue.read_failures.report(conditions, &next_to_flush);
         }
         let is_random = self.sorter.policy.sorting == Sorting::Random;
@@ -330,7 +330,7 @@ mod tests {
         sync::mpsc,
     };
 
-    use ottla_records::{BatchBuilder, LeaderEpoch, LogId, NewRecord, Offset, TimestampMs};
+    use ottla_records::{BatchBuilder, BatchHeader, LeaderEpoch, LogId, NewRecord, Offset, TimestampMs};
     use ottla_storage::{Access, Disk, FileKind, LogSettings, ManualClock};
     use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
 
@@ -355,17 +355,20 @@ mod tests {
         let wal = disk.open(&root.join("wal"), Access::CreateNew, FileKind::Cached).unwrap();
         let header = FileHeader { sequence: 1, salt: 0, file_len: 0, first_lsn: 1, ..FileHeader::default() };
         let mut view = LogView::empty(Offset(0));
-        view.push(TailEntry {
-            base: Offset(0),
-            next: Offset(1),
-            epoch: LeaderEpoch(0),
-            max_timestamp: TimestampMs(1),
-            len: bytes.len() as u32,
-            bytes: Some(bytes),
-            wal: Arc::new(WalFile { file: wal, header, number: 1 }),
-            at: 0,
-            crc: 0,
-        });
+        view.push(
+            TailEntry {
+                base: Offset(0),
+                next: Offset(1),
+                epoch: LeaderEpoch(0),
+                max_timestamp: TimestampMs(1),
+                len: bytes.len() as u32,
+                bytes: Some(bytes),
+                wal: Arc::new(WalFile { file: wal, header, number: 1 }),
+                at: 0,
+                crc: 0,
+            },
+            TimestampMs::NONE,
+        );
         let readers = Arc::new(Readers::new(
             files.clone(),
             Arc::new(ManualClock::at(0)),
@@ -382,12 +385,12 @@ mod tests {
         let root = Path::new("/logs");
         let (log, mut writer) = log_with_a_batch(&SimDisk::recording(root), root, LOG);
         let before = log.memory().state;
-        log.with(|view| {
-            let first = view.tail[0].clone();
-            for base in 1..500 {
-                view.push(TailEntry { base: Offset(base), next: Offset(base + 1), ..first.clone() });
-            }
-        });
+        let first = log.view(|view| view.tail[0].clone());
+        let header = BatchHeader::parse(first.bytes.as_ref().unwrap()).unwrap();
+        for base in 1..500 {
+            let entry = TailEntry { base: Offset(base), next: Offset(base + 1), ..first.clone() };
+            log.state.append(entry, &header, None, TimestampMs::NONE);
+        }
         writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap();
         // The new segment takes a little.
         assert!(log.memory().state < before + 1024, "{:?}", log.memory());
@@ -408,12 +411,12 @@ mod tests {
                 thread::yield_now();
             }
             flush_queue.take_dirty();
-            assert_eq!(log.with(|view| view.flushed_end), Offset(0));
+            assert_eq!(log.view(|view| view.flushed_end), Offset(0));
             disk.release_writes();
             run.join().unwrap().unwrap();
         });
         let dirty = flush_queue.take_dirty();
-        assert_eq!(log.with(|view| view.flushed_end), Offset(1));
+        assert_eq!(log.view(|view| view.flushed_end), Offset(1));
         assert!(dirty.logs.contains_key(&LOG), "no checkpoint would record the new position");
         assert!(dirty.segments.contains(&(LOG, Offset(0))), "no checkpoint would sync the batch");
     }
@@ -444,7 +447,7 @@ mod tests {
                 flush_queue.state.lock()
             });
             scope.spawn(|| {
-                while !log.with(|view| view.tail.is_empty()) {
+                while !log.view(|view| view.tail.is_empty()) {
                     thread::yield_now();
                 }
                 tell.send(()).unwrap();

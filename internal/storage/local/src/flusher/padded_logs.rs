@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::log::LocalLog;
 
-/// The logs whose active segments may be padded. A log is added and removed under the lock of its files.
+/// The logs whose active segments may be padded. A log is added and removed under its write lock.
 #[derive(Debug)]
 pub(crate) struct PaddedLogs {
     logs: Mutex<HashMap<LogId, Arc<LocalLog>>>,

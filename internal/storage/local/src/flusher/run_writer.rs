@@ -1,6 +1,6 @@
 //! Writes runs of batches to the end of a log, and begins new segments. It keeps the two rules in `flusher`.
 //!
-//! Several threads have such a writer. Each holds the lock of a log's files while it writes a run.
+//! Several threads have such a writer. Each holds a log's write lock while it writes a run.
 
 use std::{io, mem, sync::Arc};
 
@@ -14,11 +14,11 @@ use super::{
 use crate::{
     flusher::queue::FlushQueue,
     gate::{Backlog, Turn},
-    log::{LocalLog, UnsortedRest, note_flushed_damage, view::LogView},
+    log::{LocalLog, UnsortedRest, WriteLock, note_flushed_damage, view::LogView},
     remote_access::RemoteError,
     sealed::list::Unsorted,
     segment::{
-        ActiveSegment, Segment,
+        ActiveSegment,
         files::{Part, SegmentFiles},
         padding::Padding,
         rolling::{UnflushedBatch, needs_new_segment},
@@ -60,7 +60,7 @@ impl RunWriter {
     ) -> io::Result<()> {
         // Later batches wait for the next call. Otherwise a busy log would keep the others waiting.
         let (end, is_awaited) = (log.bounds().high_watermark, log.is_recently_read());
-        let has_more = |view: &mut LogView| view.flushed_end < end && view.unflushed_bytes() >= keep as u64;
+        let has_more = |view: &LogView| view.flushed_end < end && view.unflushed_bytes() >= keep as u64;
         while self.flush_run(log, &has_more, u64::MAX, is_awaited, backlog)? > 0 {}
         Ok(())
     }
@@ -72,7 +72,7 @@ impl RunWriter {
         before_file: u64,
         backlog: Backlog,
     ) -> io::Result<usize> {
-        let has_more = |view: &mut LogView| view.unsorted.is_some_and(|it| it.first_file < before_file);
+        let has_more = |view: &LogView| view.unsorted.is_some_and(|it| it.first_file < before_file);
         self.flush_run(log, &has_more, before_file, false, &|| backlog)
     }
 
@@ -80,19 +80,19 @@ impl RunWriter {
     fn flush_run(
         &mut self,
         log: &Arc<LocalLog>,
-        has_more: &dyn Fn(&mut LogView) -> bool,
+        has_more: &dyn Fn(&LogView) -> bool,
         before_file: u64,
         is_awaited: bool,
         backlog: &dyn Fn() -> Backlog,
     ) -> io::Result<usize> {
         let gate = self.files.gate.clone();
-        let turn = if log.with(has_more) { gate.turn(backlog()) } else { None };
+        let turn = if log.view(has_more) { gate.turn(backlog()) } else { None };
         let mode = WriteMode { is_awaited, has_turn: turn.is_some() };
-        let mut padding = log.lock_files();
+        let mut writing = log.write_lock();
         if log.is_deleted() {
-            drop(log.with(LogView::drop_unflushed));
+            log.state.delete();
         }
-        let Some(waiting) = log.with(|view| has_more(view).then(|| view.unflushed_bytes())) else {
+        let Some(waiting) = log.view(|view| has_more(view).then(|| view.unflushed_bytes())) else {
             return Ok(0);
         };
         let run_bytes = if is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
@@ -101,8 +101,9 @@ impl RunWriter {
         let max_bytes = piece.map_or(run_bytes, |piece| run_bytes.min(piece - BLOCK));
         let (files, flush_queue) = (&*self.files, &*self.flush_queue);
         let run =
-            RunSource { files, flush_queue, log, max_bytes, max_batches: RUN_BATCHES }.read(before_file)?;
-        let appended_at = log.with(|view| view.unsorted.map_or(view.appended_at, |it| it.time));
+            RunSource { writing: &writing, files, flush_queue, log, max_bytes, max_batches: RUN_BATCHES }
+                .read(before_file)?;
+        let appended_at = log.view(|view| view.unsorted.map_or(view.appended_at, |it| it.time));
         let batches = Vec::from_iter(run.iter().map(|BatchToFlush { entry, bytes, .. }| UnflushedBatch {
             base: entry.base,
             next: entry.next,
@@ -110,24 +111,23 @@ impl RunWriter {
             appended_at,
             bytes,
         }));
-        let written = self.write_run(log, &batches, mode, &mut padding);
+        let written = self.write_run(log, &batches, mode, &mut writing);
         for BatchToFlush { entry, .. } in run.iter().filter(|batch| !batch.is_intact) {
             note_flushed_damage(log, entry.base..entry.next);
         }
         written?;
         if !batches.is_empty() {
-            self.index_aborted(log)?;
+            self.index_aborted(log, &writing)?;
         }
         Ok(batches.iter().map(|batch| batch.bytes.len()).sum())
     }
 
     /// Closes the active segment, so that its records can be compacted or deleted. Returns `false` if it is empty or busy.
     pub(crate) fn close_segment(&mut self, log: &Arc<LocalLog>) -> io::Result<bool> {
-        let mut padding = log.lock_files();
-        let (active, end) = log.with(|view| (view.active, view.flushed_end));
+        let mut writing = log.write_lock();
+        let (active, end) = log.view(|view| (view.active, view.flushed_end));
         if active.is_some_and(|active| active.len > 0) && !log.is_bypassing() && !log.is_deleted() {
-            *padding = None;
-            return self.roll(log, active, end).map(|_| true);
+            return self.roll(log, active, end, &mut writing).map(|_| true);
         }
         Ok(false)
     }
@@ -135,32 +135,19 @@ impl RunWriter {
     /// Drops the deleted records of a log that are in no segment yet. If all others are deleted too, the next
     /// ones go into a new segment.
     pub(crate) fn leave_segment(&self, log: &Arc<LocalLog>) {
-        let mut padding = log.lock_files();
+        let mut writing = log.write_lock();
         if log.is_bypassing() {
             return;
         }
-        self.trim(log, &mut padding);
+        self.trim(log, &mut writing);
         let removable = self.flush_queue.uncopied.removable_end(log);
-        let (start, unsorted) = self.unsorted_from(log, removable);
-        let dropped = log.with(|view| {
-            (view.flushed_end, view.unsorted) = (start, unsorted);
-            let deleted = view.tail.partition_point(|entry| unsorted.is_none() && entry.next <= removable);
-            let dropped = view.flushed(deleted);
-            // The keeper may find nothing to seal as soon as this lock is free.
-            self.flush_queue.mark_changed(log);
-            // The next segment must not get the name of one that is being removed.
-            let is_next = view.active.is_some_and(|active| active.base == view.flushed_end);
-            if view.flushed_end <= removable && !is_next {
-                view.active = None;
-            }
-            dropped
-        });
-        drop(dropped);
+        let rest = self.unsorted_from(log, removable);
+        log.state.trim_unflushed(&writing, removable, rest, || self.flush_queue.mark_changed(log));
     }
 
     /// The unsorted records of a log without the batches before `start`, and their first offset.
     fn unsorted_from(&self, log: &LocalLog, start: Offset) -> (Offset, Option<Unsorted>) {
-        let (tail_start, rest) = log.with(|view| (view.tail_start(), UnsortedRest::of(log.id(), view)));
+        let (tail_start, rest) = log.view(|view| (view.tail_start(), UnsortedRest::of(log.id(), view)));
         let Some(mut rest) = rest.filter(|it| it.unsorted.end > start) else { return (tail_start, None) };
         // After an error, the other batches stay. Sorting then reports it.
         let _ = rest.choose_while(&self.files.sealed, &mut |batch| Ok(batch.next <= start));
@@ -171,33 +158,33 @@ impl RunWriter {
     pub(crate) fn trim_padded(&self, all: bool, backlog: &dyn Fn() -> Backlog) {
         for log in self.writer.padded.all() {
             let _turn = self.files.gate.turn(backlog());
-            let Some(mut padding) = (if all { Some(log.lock_files()) } else { log.try_lock_files() }) else {
+            let Some(mut writing) = (if all { Some(log.write_lock()) } else { log.try_write_lock() }) else {
                 continue;
             };
-            if padding.as_mut().is_some_and(|padding| mem::take(&mut padding.is_in_use)) && !all {
+            if writing.as_mut().is_some_and(|padding| mem::take(&mut padding.is_in_use)) && !all {
                 continue;
             }
-            self.trim(&log, &mut padding);
+            self.trim(&log, &mut writing);
             self.writer.padded.remove(log.id());
         }
     }
 
-    fn trim(&self, log: &LocalLog, padding: &mut Option<Padding>) {
-        if let Some(Padding { start, .. }) = padding.take() {
+    fn trim(&self, log: &LocalLog, writing: &mut WriteLock<'_>) {
+        if let Some(Padding { start, .. }) = writing.take() {
             self.cut(log, start);
         }
     }
 
     /// Removes the bytes of a run that will not be committed. Otherwise a repair could take them for records.
     pub(crate) fn discard_run(&self, log: &LocalLog) {
-        let mut padding = log.lock_files();
-        *padding = None;
+        let mut writing = log.write_lock();
+        *writing = None;
         self.cut(log, 0);
     }
 
     /// Shortens the active segment to `len`, but not below its published length. If that fails, the next start does it.
     fn cut(&self, log: &LocalLog, len: u64) {
-        let Some(active) = log.with(|view| view.active).filter(|_| !log.is_deleted()) else { return };
+        let Some(active) = log.view(|view| view.active).filter(|_| !log.is_deleted()) else { return };
         let len = len.max(active.len);
         let cut = |file: Arc<dyn DiskFile>| if file.len()? > len { file.set_len(len) } else { Ok(()) };
         if let Err(error) = self.files.get(log.id(), active.base, Part::Log).and_then(cut) {
@@ -211,32 +198,23 @@ impl RunWriter {
         log: &Arc<LocalLog>,
         mut batches: &[UnflushedBatch<'_>],
         mode: WriteMode,
-        padding: &mut Option<Padding>,
+        writing: &mut WriteLock<'_>,
     ) -> io::Result<()> {
         let settings = self.settings(log);
         while let Some(first) = batches.first() {
-            let active = self.segment_for(log, &settings, first, padding)?;
-            let (written, reached) = self.writer.append(log, &active, &settings, batches, mode, padding)?;
+            let active = self.segment_for(log, &settings, first, writing)?;
+            let (written, reached) = self.writer.append(log, &active, &settings, batches, mode, writing)?;
             self.flush_queue.mark_written(log.id(), active.base);
-            let flushed = log.with(|view| {
-                view.publish(reached);
-                // The flusher may find the tail empty as soon as this lock is free, and allow a checkpoint.
-                self.flush_queue.mark_changed(log);
-                if view.unsorted.is_some() {
-                    view.sorted(batches[written - 1].next, reached.len - active.len);
-                    return Vec::new();
-                }
-                view.flushed(written)
-            });
-            drop(flushed);
+            log.state
+                .flush(writing, batches[written - 1].next, reached, || self.flush_queue.mark_changed(log));
             batches = &batches[written..];
         }
         Ok(())
     }
 
     /// Moves the aborted transactions whose markers are in segments into the indexes of these segments.
-    fn index_aborted(&self, log: &Arc<LocalLog>) -> io::Result<()> {
-        while let Some((index, aborted)) = log.with(LogView::next_to_index) {
+    fn index_aborted(&self, log: &Arc<LocalLog>, writing: &WriteLock<'_>) -> io::Result<()> {
+        while let Some((index, aborted)) = log.state.next_to_index(writing) {
             let file = self.files.get_or_create(log.id(), index.base, Part::TxnIndex)?;
             let longer = match index.append(file.as_ref(), &aborted) {
                 // The entries stay in memory until the file is downloaded.
@@ -247,7 +225,7 @@ impl RunWriter {
                 0 => self.flush_queue.mark_created(log.id(), index.base, false),
                 _ => self.flush_queue.mark_written(log.id(), index.base),
             }
-            log.with(|view| view.indexed(longer));
+            log.state.publish_index(writing, longer);
             self.flush_queue.mark_changed(log);
         }
         Ok(())
@@ -259,14 +237,11 @@ impl RunWriter {
         log: &Arc<LocalLog>,
         settings: &LogSettings,
         batch: &UnflushedBatch<'_>,
-        padding: &mut Option<Padding>,
+        writing: &mut WriteLock<'_>,
     ) -> io::Result<ActiveSegment> {
-        match log.with(|view| view.active) {
+        match log.view(|view| view.active) {
             Some(active) if !needs_new_segment(&active, settings, batch) => Ok(active),
-            active => {
-                *padding = None;
-                self.roll(log, active, batch.base)
-            }
+            active => self.roll(log, active, batch.base, writing),
         }
     }
 
@@ -276,10 +251,12 @@ impl RunWriter {
         log: &Arc<LocalLog>,
         active: Option<ActiveSegment>,
         base: Offset,
+        writing: &mut WriteLock<'_>,
     ) -> io::Result<ActiveSegment> {
+        **writing = None;
         if let Some(mut closing) = active {
             self.writer.close(log.id(), &mut closing)?;
-            let closed = log.with(|view| view.segments.last().cloned());
+            let closed = log.view(|view| view.segments.last().cloned());
             if let Some(closed) = closed {
                 closed.publish(&closing);
             }
@@ -291,10 +268,7 @@ impl RunWriter {
         }
         self.flush_queue.mark_created(log.id(), base, active.is_none());
         let fresh = ActiveSegment::empty(base);
-        log.with(|view| {
-            view.active = Some(fresh);
-            view.segments.push(Arc::new(Segment::active(log.id(), &fresh)));
-        });
+        log.state.roll(writing, fresh);
         self.flush_queue.mark_changed(log);
         Ok(fresh)
     }

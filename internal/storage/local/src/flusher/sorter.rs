@@ -128,7 +128,7 @@ impl Sorter {
         let (mut load, mut needed) = (Load::default(), (u64::MAX, 0));
         for log in logs.values().take_while(|_| !list.is_empty()) {
             if let (Some(unsorted), aborted) =
-                log.with(|view| (view.unsorted, view.transactions.unindexed.len()))
+                log.view(|view| (view.unsorted, view.transactions.unindexed.len()))
             {
                 needed = (needed.0.min(unsorted.first_file), needed.1 + 1);
                 load.live_bytes += unsorted.bytes;
@@ -232,9 +232,9 @@ impl Sorter {
         // Segments need the settings of their topic, which come a moment after the start.
         let known = logs.values().filter(|log| log.has_settings());
         let (failures, now) = (&writer.flush_queue.read_failures, self.files.sealed.now());
-        let known = known.filter(|log| !failures.is_paused(log.id(), log.with(|view| view.flushed_end), now));
+        let known = known.filter(|log| !failures.is_paused(log.id(), log.view(|view| view.flushed_end), now));
         let postponed = Vec::from_iter(
-            known.filter_map(|log| log.with(|view| view.is_postponed().then_some((log, view.unsorted)))),
+            known.filter_map(|log| log.view(|view| view.is_postponed().then_some((log, view.unsorted)))),
         );
         let unsorted = Vec::from_iter(postponed.iter().filter_map(|(_, unsorted)| *unsorted));
         let mut window = Window::new(
@@ -287,16 +287,16 @@ impl Sorter {
         writer: &mut RunWriter,
         backlog: Backlog,
     ) -> io::Result<usize> {
-        if log.with(|view| view.log_start > view.flushed_end) {
+        if log.view(|view| view.log_start > view.flushed_end) {
             writer.leave_segment(log);
             writer.flush_queue.retention.remove_segments(log.clone());
         }
         // A quiet log is sorted at once. Otherwise it would keep the files between its batches.
-        let is_quiet = log.with(|view| view.unflushed_bytes() < self.policy.file_len / 512);
+        let is_quiet = log.view(|view| view.unflushed_bytes() < self.policy.file_len / 512);
         let bytes = writer.sort_run(log, if is_quiet { u64::MAX } else { self.window.end }, backlog)?;
         if bytes == 0 {
             self.window.logs.pop();
-            if log.with(|view| view.unsorted.is_none() && view.is_postponed()) && self.may_flush_tails() {
+            if log.view(|view| view.unsorted.is_none() && view.is_postponed()) && self.may_flush_tails() {
                 writer.flush_log(log, 0, &|| backlog)?;
             }
         }

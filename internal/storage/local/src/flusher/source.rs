@@ -16,7 +16,7 @@ use super::{queue::FlushQueue, read_failures::Unreadable};
 use crate::{
     bad_blocks::{is_bad_block, read_around_bad_blocks},
     known_damage::wal_file_name,
-    log::{LocalLog, fill_run, open_run, read_batch, read_blocks, view::TailEntry},
+    log::{LocalLog, WriteLock, fill_run, open_run, read_batch, read_blocks, view::TailEntry},
     sealed::{
         directory::SealedBatch,
         list::{Unsorted, files_from},
@@ -33,8 +33,8 @@ pub(super) struct BatchToFlush {
     pub(super) is_intact: bool,
 }
 
-/// The caller holds the lock of the log's files.
 pub(super) struct RunSource<'a> {
+    pub(super) writing: &'a WriteLock<'a>,
     pub(super) files: &'a SegmentFiles,
     pub(super) flush_queue: &'a FlushQueue,
     pub(super) log: &'a Arc<LocalLog>,
@@ -47,7 +47,7 @@ impl RunSource<'_> {
     /// The first batches that are in no segment: unsorted ones in the files before `before_file`, or else those of the tail. The run
     /// ends before a batch that cannot be read, so it can be empty. Only a write can fail.
     pub(super) fn read(&self, before_file: u64) -> io::Result<Vec<BatchToFlush>> {
-        let (unsorted, start) = self.log.with(|view| (view.unsorted, view.flushed_end));
+        let (unsorted, start) = self.log.view(|view| (view.unsorted, view.flushed_end));
         let Some(unsorted) = unsorted else { return Ok(self.read_tail()) };
         let mut batches = self.files.sealed.batches(self.log.id(), unsorted, start).take(self.max_batches);
         let first = match batches.next() {
@@ -55,7 +55,7 @@ impl RunSource<'_> {
             Some(Err(error)) => return self.unlisted(unsorted, start, error).map(Vec::from_iter),
             None => return Ok(Vec::new()),
         };
-        self.log.with(|view| view.unsorted = Some(Unsorted { first_file: first.file, ..unsorted }));
+        self.log.state.release_sealed_before(self.writing, first.file);
         self.flush_queue.mark_changed(self.log);
         let all = [first].into_iter().chain(batches.map_while(Result::ok));
         let mut wanted = all.take_while(|batch| batch.file < before_file).map(Ok);
@@ -65,12 +65,12 @@ impl RunSource<'_> {
     }
 
     fn read_tail(&self) -> Vec<BatchToFlush> {
-        let run = self.log.with(|view| view.run(self.max_bytes, self.max_batches));
+        let run = self.log.view(|view| view.run(self.max_bytes, self.max_batches));
         let Some((base, number)) = run.first().map(|it| (it.base, it.wal.number)) else { return Vec::new() };
         self.read_entries(run).unwrap_or_else(|error| {
             // Only a sealed file can be kept, so no batch of the ring counts as lost.
             self.fail(base, &Unreadable { file: wal_file_name(number), error, is_loss: false });
-            self.log.with(|view| view.postpone(|it| it.base <= base));
+            self.log.state.postpone(|it| it.base <= base);
             self.flush_queue.want_sealing();
             Vec::new()
         })
@@ -147,7 +147,8 @@ impl RunSource<'_> {
         let Some(Ok(listed)) = is_lost.then(|| self.files.sealed.next_listed(log, unsorted, base)) else {
             return Ok(None);
         };
-        let (end, file) = listed.map_or((unsorted.end, unsorted.last_file), |it| (it.base, it.file));
+        let (end, file) =
+            listed.map_or((unsorted.end, unsorted.last_file), |it| (it.base.min(unsorted.end), it.file));
         if end <= base {
             return Ok(None);
         }
@@ -158,7 +159,7 @@ impl RunSource<'_> {
             self.files.sealed.keep(kept.number)?;
         }
         let epoch =
-            self.log.with(|view| view.epochs.entries().iter().rfind(|it| it.1 <= base).map(|it| it.0));
+            self.log.view(|view| view.epochs.entries().iter().rfind(|it| it.1 <= base).map(|it| it.0));
         let entry = SealedBatch {
             log,
             base,

@@ -42,7 +42,7 @@ pub(crate) struct WriteMode {
     pub(crate) has_turn: bool,
 }
 
-/// Writes to active segments. The caller holds the lock of the log's files.
+/// Writes to active segments. The caller holds the log's write lock.
 pub(crate) struct SegmentWriter {
     files: Arc<SegmentFiles>,
     pub(super) padded: Arc<PaddedLogs>,

@@ -42,7 +42,7 @@ impl CheckpointWriter {
     pub(super) fn write_last(&mut self, replay_from: u64) -> io::Result<()> {
         // With the ends of their logs, a repair can name the offsets that a damaged WAL has lost, and never reuses them.
         let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
-        logs.retain(|log| log.with(|view| !view.tail.is_empty()));
+        logs.retain(|log| log.view(|view| !view.tail.is_empty()));
         self.unsaved.logs.extend(logs.into_iter().map(|log| (log.id(), log)));
         self.write(replay_from, true, &|| Backlog::URGENT)
     }
@@ -76,7 +76,7 @@ impl CheckpointWriter {
         self.changed_logs = changed.len();
         for (id, saved) in &changed {
             let base = saved.active.map(|active| active.base);
-            unsaved.logs[id].with(|view| view.synced_segment = view.synced_segment.max(base));
+            unsaved.logs[id].state.mark_synced(base);
         }
         let removed: Vec<LogId> = {
             let logs = self.logs.lock();
@@ -96,7 +96,7 @@ impl CheckpointWriter {
         self.checkpoints.write(increment)?;
         for (id, log) in std::mem::replace(&mut self.unsaved, later).logs {
             let base = self.checkpoints.current().logs.get(&id).and_then(|saved| Some(saved.active?.base));
-            log.with(|view| view.checkpointed_segment = base);
+            log.state.mark_checkpointed(base);
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl CheckpointWriter {
 }
 
 fn log_checkpoint(log: &LocalLog) -> LogCheckpoint {
-    log.with(|view| LogCheckpoint {
+    log.state.read_checked(|view| LogCheckpoint {
         log_start: view.log_start,
         flushed_end: view.flushed_end,
         active: view.active,

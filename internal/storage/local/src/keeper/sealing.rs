@@ -18,10 +18,10 @@ impl CheckpointWriter {
             return Ok(());
         }
         let (mut logs, mut files) = (Vec::from_iter(self.logs.lock().values().cloned()), SortedMap::new());
-        logs.retain(|log| !log.is_deleted() && log.with(|view| view.count_before(sequence) > 0));
+        logs.retain(|log| !log.is_deleted() && log.view(|view| view.count_before(sequence) > 0));
         logs.lean_sort_by_key(|log| log.id());
         for log in &logs {
-            log.with(|view| {
+            log.view(|view| {
                 for entry in view.tail.range(..view.count_before(sequence)) {
                     files.insert(entry.wal.header.sequence, (entry.wal.number, entry.wal.header.file_len));
                 }
@@ -39,8 +39,7 @@ impl CheckpointWriter {
         sealed.add(&files, &mut logs.iter().flat_map(|log| batches_before(log, sequence)))?;
         for log in &logs {
             // Another thread may be flushing some of the batches. The directory then lists more than the log needs.
-            let _files = log.lock_files();
-            drop(log.with(|view| view.seal_before(sequence)));
+            log.state.seal(&log.write_lock(), sequence);
             self.flush_queue.mark_changed(log);
         }
         drop(sealing);
@@ -50,7 +49,7 @@ impl CheckpointWriter {
 }
 
 fn batches_before(log: &LocalLog, sequence: u64) -> Vec<SealedBatch> {
-    log.with(|view| {
+    log.view(|view| {
         view.tail.range(..view.count_before(sequence)).map(|entry| entry.to_sealed(log.id())).collect()
     })
 }

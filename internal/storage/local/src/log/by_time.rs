@@ -73,7 +73,7 @@ impl Readers {
     pub(super) fn segments(&self, log: &LocalLog) -> Result<Vec<(Offset, TimestampMs)>, ReadError> {
         repeat(log, || {
             let (segments, log_start, tail_time) =
-                log.with(|view| (view.segments.clone(), view.log_start, view.tail_time()));
+                log.view(|view| (view.segments.clone(), view.log_start, view.tail_time()));
             let mut found = Vec::with_capacity(segments.len());
             for segment in &segments {
                 found.push((segment.base().max(log_start), self.segment_time(log, segment)?));
@@ -205,7 +205,7 @@ impl Readers {
     /// Fails if a segment should end at `end`, but its last records are damaged or missing, and the time index does
     /// not know them. A search that ends just behind them has probably skipped its answer.
     fn check_segment_ending_at(&self, log: &LocalLog, end: Offset) -> io::Result<()> {
-        let (is_boundary, segment) = log.with(|view| {
+        let (is_boundary, segment) = log.view(|view| {
             let (before, after) = view.segments.split_at(view.segments.partition_point(|it| it.base() < end));
             (
                 end > view.log_start && after.first().map_or(view.flushed_end, |it| it.base()) == end,
@@ -241,7 +241,7 @@ impl Readers {
         })?;
         // The CRC does not cover the epoch.
         Ok(found.map(|found| {
-            let epoch = log.with(|view| view.epochs.at(found.offset));
+            let epoch = log.view(|view| view.epochs.at(found.offset));
             FoundRecord { leader_epoch: epoch.unwrap_or(found.leader_epoch), ..found }
         }))
     }
@@ -298,7 +298,7 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(readers: &Readers, log: &'a LocalLog, segment: &'a Arc<Segment>) -> io::Result<Self> {
         let (len, end) =
-            log.with(|view| (segment.len(), view.end_of(segment).filter(|end| *end > view.log_start)));
+            log.view(|view| (segment.len(), view.end_of(segment).filter(|end| *end > view.log_start)));
         let file = readers.open_log(segment)?;
         let (offsets, times) =
             (readers.index(segment, Part::Index)?, readers.index(segment, Part::TimeIndex)?);
@@ -444,7 +444,7 @@ fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> io::Result<T>) -> Resul
 
 /// The first undeleted offset from `from` on, the segments from there on, and the offset after them.
 fn segments_from(log: &LocalLog, from: Offset) -> (Offset, Vec<Arc<Segment>>, Offset) {
-    log.with(|view| {
+    log.view(|view| {
         let from = from.max(view.log_start);
         let first = view.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
         let segments = if from < view.flushed_end { view.segments[first..].to_vec() } else { Vec::new() };
@@ -454,7 +454,7 @@ fn segments_from(log: &LocalLog, from: Offset) -> (Offset, Vec<Arc<Segment>>, Of
 
 /// Searches the batches that are in no segment.
 fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> io::Result<Option<FoundRecord>> {
-    let too_old = log.with(|view| view.unsorted.filter(|it| it.time < time && from >= view.flushed_end));
+    let too_old = log.view(|view| view.unsorted.filter(|it| it.time < time && from >= view.flushed_end));
     for batch in log.unflushed(too_old.map_or(from, |it| it.end.max(from))) {
         let batch = batch?;
         // A header may promise a timestamp that no record has, or only a deleted one.
@@ -471,7 +471,7 @@ fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> io::Result
 fn greatest_unflushed(log: &LocalLog) -> io::Result<TimestampMs> {
     let (mut greatest, end) = (TimestampMs::NONE, log.bounds().high_watermark);
     loop {
-        let from = log.with(|view| view.log_start.max(view.flushed_end));
+        let from = log.view(|view| view.log_start.max(view.flushed_end));
         let walked = log.unflushed(from).try_for_each(|batch| {
             greatest = greatest.max(match batch? {
                 batch if batch.base >= from => batch.max_timestamp,

@@ -100,7 +100,7 @@ impl Readers {
         let mut bytes = vec![0; usize::try_from(end - at).unwrap_or(usize::MAX)];
         let read = read_around_bad_blocks(file, &mut bytes, at)?;
         bytes.truncate(read);
-        let epochs = log.with(|view| view.epochs.since(first.base_offset));
+        let epochs = log.view(|view| view.epochs.since(first.base_offset));
         let mut checker = BatchChecker { file, list: self.batch_list(&file.segment)?, epochs: &epochs };
         let (good, fault) = checker.check(at, first.base_offset, &mut bytes)?;
         if checker.list.is_wrong() {

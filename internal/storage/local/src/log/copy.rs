@@ -42,7 +42,7 @@ impl LocalLog {
     /// Reads the first batches of a range that is not empty. Both of its ends must lie between batches.
     pub(crate) fn read_for_copy(&self, offsets: &Range<Offset>) -> Result<CopyRead, ReadError> {
         for _ in 0..LOOKUPS_MAX {
-            let located = self.with(|view| match view.location(offsets.start)? {
+            let located = self.view(|view| match view.location(offsets.start)? {
                 Location::Segment(at) => Some(Some((view.segments[at].clone(), view.segment_end(at)))),
                 _ => Some(None),
             });
@@ -81,7 +81,7 @@ impl LocalLog {
     /// The offset of the next batch after a damaged one. `None` if that has moved meanwhile.
     fn after_unflushed(&self, offset: Offset) -> Result<Option<Offset>, ReadError> {
         let Some(listed) = self.unflushed(offset).next() else { return Ok(None) };
-        let next = listed.map(|batch| batch.next).or_else(|error| match self.with(|view| view.unsorted) {
+        let next = listed.map(|batch| batch.next).or_else(|error| match self.view(|view| view.unsorted) {
             // A rebuilt directory lacks the batches of a damaged record.
             Some(unsorted) if error.kind() == ErrorKind::InvalidData => {
                 let later = self.readers.files.sealed.next_listed(self.id, unsorted, offset)?;
@@ -105,7 +105,7 @@ impl LocalLog {
             Ok(bytes) => return Ok(batches_in(offsets, bytes)),
             Err(error) => error,
         };
-        let (is_listed, log_start) = self.with(|view| (view.end_of(segment).is_some(), view.log_start));
+        let (is_listed, log_start) = self.view(|view| (view.end_of(segment).is_some(), view.log_start));
         let next = match &error {
             _ if !is_listed => return Ok(None),
             // Deleted batches can be dropped before they reach their segment.

@@ -4,7 +4,9 @@ mod by_time;
 mod content;
 mod copy;
 pub(crate) mod epochs;
+pub(crate) mod invariants;
 mod large_batches;
+mod lease;
 mod log_file;
 pub(crate) mod offline;
 mod read;
@@ -13,6 +15,7 @@ mod readers;
 mod remote_readers;
 mod reread;
 mod seek;
+mod state;
 mod tail;
 pub(crate) mod transactions;
 pub(crate) mod unflushed;
@@ -38,21 +41,23 @@ use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
     OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Tiering, Tiers, TimeQuery,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
-use self::view::{LogView, TAIL_ENTRY_COST};
 pub(crate) use self::{
     copy::CopyRead,
+    lease::{Lease, WriteLock},
     log_file::LogFile,
     readers::Readers,
     tail::{note_flushed_damage, read_batch, read_blocks},
     unsorted_rest::UnsortedRest,
     wal_run::{fill_run, load, open_run},
 };
-use crate::{
-    known_damage::KnownDamage,
-    segment::{Segment, padding::Padding},
+use self::{
+    lease::SegmentLocks,
+    state::LogState,
+    view::{LogView, TAIL_ENTRY_COST},
 };
+use crate::{known_damage::KnownDamage, segment::Segment};
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.
 const RECENT_RUNS: u32 = 64;
@@ -65,7 +70,7 @@ const SEGMENT_BYTES: usize = 512;
 /// A log on local disk.
 pub struct LocalLog {
     id: LogId,
-    view: Mutex<LogView>,
+    pub(crate) state: LogState,
     settings: Mutex<LogSettings>,
     /// Whether the topic's settings are known.
     has_settings: AtomicBool,
@@ -74,15 +79,11 @@ pub struct LocalLog {
     /// Whether the log is in the flusher's queue.
     queued: AtomicBool,
     deleted: AtomicBool,
-    is_bypassing: AtomicBool,
     /// For how many more flushes the log counts as recently read.
     recent_reads: AtomicU32,
     /// The base offset and the file of the unsorted batch that was read last. A consumer's next lookup begins there.
     last_sealed: Mutex<(Offset, u64)>,
-    /// Held while a thread writes segments, and while a deletion removes them.
-    files: Mutex<Option<Padding>>,
-    /// Held by the one thread that may replace segments.
-    pub(crate) rewriting: Mutex<()>,
+    locks: SegmentLocks,
     readers: Arc<Readers>,
     traffic: LogTraffic,
 }
@@ -91,30 +92,28 @@ impl LocalLog {
     pub(crate) fn new(id: LogId, view: LogView, settings: LogSettings, readers: Arc<Readers>) -> Self {
         Self {
             id,
-            view: Mutex::new(view),
+            state: LogState::new(id, view),
             settings: Mutex::new(settings),
             has_settings: AtomicBool::new(false),
             watchers: AtomicU64::new(0),
             queued: AtomicBool::new(false),
             deleted: AtomicBool::new(false),
-            is_bypassing: AtomicBool::new(false),
             recent_reads: AtomicU32::new(0),
             last_sealed: Mutex::new((Offset::ZERO, 0)),
-            files: Mutex::default(),
-            rewriting: Mutex::default(),
+            locks: SegmentLocks::default(),
             traffic: LogTraffic::default(),
             readers,
         }
     }
 
-    /// Calls `use_view` with the view under the lock. It must be short and must not wait.
-    pub(crate) fn with<T>(&self, use_view: impl FnOnce(&mut LogView) -> T) -> T {
-        use_view(&mut self.view.lock())
+    /// Reads the state under its lock. `read` must be short and must not wait.
+    pub(crate) fn view<T>(&self, read: impl FnOnce(&LogView) -> T) -> T {
+        self.state.read(read)
     }
 
     /// The segment that begins at this offset.
     pub(crate) fn segment_at(&self, base: Offset) -> Option<Arc<Segment>> {
-        self.with(|view| {
+        self.view(|view| {
             Some(view.segments[view.segments.binary_search_by_key(&base, |it| it.base()).ok()?].clone())
         })
     }
@@ -150,27 +149,6 @@ impl LocalLog {
     /// Marks the log as deleted.
     pub(crate) fn delete(&self) {
         self.deleted.store(true, Ordering::SeqCst);
-    }
-
-    /// Waits until no other thread writes the log's files. The caller must then check whether the
-    /// log is deleted: nothing would ever remove files that are written after the deletion.
-    pub(crate) fn lock_files(&self) -> MutexGuard<'_, Option<Padding>> {
-        self.files.lock()
-    }
-
-    /// Like [`lock_files`](Self::lock_files), if that needs no wait.
-    pub(crate) fn try_lock_files(&self) -> Option<MutexGuard<'_, Option<Padding>>> {
-        self.files.try_lock()
-    }
-
-    /// Whether a run is on its way past the WAL. Until it is published, the active segment must stay.
-    pub(crate) fn is_bypassing(&self) -> bool {
-        self.is_bypassing.load(Ordering::Acquire)
-    }
-
-    /// Only the WAL thread calls this.
-    pub(crate) fn set_bypassing(&self, is_bypassing: bool) {
-        self.is_bypassing.store(is_bypassing, Ordering::Release);
     }
 
     /// Records that a consumer reads the segments, and so will probably read the next bytes too.
@@ -211,7 +189,7 @@ impl Log for LocalLog {
     }
 
     fn bounds(&self) -> LogBounds {
-        self.view.lock().bounds()
+        self.view(LogView::bounds)
     }
 
     fn name(&self) -> Arc<str> {
@@ -220,16 +198,16 @@ impl Log for LocalLog {
     }
 
     fn size(&self) -> u64 {
-        self.with(|view| view.size())
+        self.view(|view| view.size())
     }
 
     fn local_size(&self) -> u64 {
-        self.with(|view| view.local_segment_bytes() + view.unflushed_bytes())
+        self.view(|view| view.local_segment_bytes() + view.unflushed_bytes())
     }
 
     fn tiers(&self) -> Option<Tiers> {
         let is_tiered = self.tiering().is_some();
-        Some(self.with(|view| view.tiers(is_tiered)))
+        Some(self.view(|view| view.tiers(is_tiered)))
     }
 
     fn traffic(&self) -> &LogTraffic {
@@ -237,11 +215,12 @@ impl Log for LocalLog {
     }
 
     fn memory(&self) -> LogMemory {
-        let view = self.view.lock();
-        let lists = view.tail.capacity() * TAIL_ENTRY_COST + view.segments.len() * SEGMENT_BYTES;
-        let first = view.tail.partition_point(|entry| entry.next <= view.postponed_end);
-        let records = view.tail.range(first..).flat_map(|entry| &entry.bytes).map(Bytes::len).sum();
-        LogMemory { state: size_of::<Self>() + LISTED_BYTES + lists, records }
+        self.view(|view| {
+            let lists = view.tail.capacity() * TAIL_ENTRY_COST + view.segments.len() * SEGMENT_BYTES;
+            let first = view.tail.partition_point(|entry| entry.next <= view.postponed_end);
+            let records = view.tail.range(first..).flat_map(|entry| &entry.bytes).map(Bytes::len).sum();
+            LogMemory { state: size_of::<Self>() + LISTED_BYTES + lists, records }
+        })
     }
 
     fn read_now(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {
@@ -277,8 +256,7 @@ impl Log for LocalLog {
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        let view = self.view.lock();
-        view.epochs.end_of(epoch, view.high_watermark)
+        self.view(|view| view.epochs.end_of(epoch, view.high_watermark))
     }
 
     fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
@@ -294,14 +272,14 @@ impl Log for LocalLog {
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
-        self.with(|view| view.transactions.open.iter().collect())
+        self.view(|view| view.transactions.open.iter().collect())
     }
 
     fn find_aborted(
         self: Arc<Self>,
         mut search: AbortedSearch,
     ) -> BoxFuture<Result<AbortedSearch, ReadError>> {
-        let indexes = self.with(|view| view.search_aborted(&mut search));
+        let indexes = self.view(|view| view.search_aborted(&mut search));
         let rest = (!indexes.is_empty()).then(|| (self.readers.clone(), self));
         Box::pin(async move {
             let Some((readers, log)) = rest else { return Ok(search) };

@@ -220,7 +220,7 @@ impl Readers {
         if log.is_deleted() {
             return Err(ReadError::Deleted);
         }
-        log.with(|view| {
+        log.view(|view| {
             let bounds = view.bounds();
             if request.offset < bounds.log_start || request.offset > bounds.high_watermark {
                 return Err(ReadError::OutOfRange { offset: request.offset, bounds });

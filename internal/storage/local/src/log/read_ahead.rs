@@ -29,7 +29,7 @@ impl Readers {
         let middle = end + (until - end) / 2;
         let there = segment.checked().contains(end, middle);
         if !there && segment.claim_read_ahead(from, end, until) {
-            self.queue_read_ahead(segment.clone(), log.with(|view| view.epochs.since(segment.base())));
+            self.queue_read_ahead(segment.clone(), log.view(|view| view.epochs.since(segment.base())));
         }
     }
 

@@ -103,7 +103,7 @@ impl Readers {
 
     /// Queues the indexes of a segment for a rebuild, unless the flusher is still writing to them.
     pub(super) fn want_rebuild(&self, log: &LocalLog, segment: &Arc<Segment>) {
-        let active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
+        let active = log.view(|view| view.active.is_some_and(|active| active.base == segment.base()));
         if !active && !segment.is_remote() && segment.claim_rebuild() {
             self.queue.lock().rebuilds.push_back((segment.clone(), log.settings()));
             self.wake.notify_one();

@@ -38,7 +38,7 @@ impl Readers {
 
     /// Searches a remote segment in advance, so that the first reads of many partitions wait for the bucket together.
     pub(super) fn prepare_remote(&self, log: &LocalLog, offset: Offset) {
-        let segment = log.with(|view| match view.location(offset)? {
+        let segment = log.view(|view| match view.location(offset)? {
             Location::Segment(at) if view.segments[at].is_remote() => Some(view.segments[at].clone()),
             _ => None,
         });

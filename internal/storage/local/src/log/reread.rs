@@ -186,7 +186,7 @@ fn start(log: &LocalLog, offset: Offset) -> Result<StartPoint, ReadError> {
     if log.is_deleted() {
         return Err(ReadError::Deleted);
     }
-    log.with(|view| {
+    log.view(|view| {
         let bounds = view.bounds();
         match view.location(offset) {
             // The batches of a cleaned segment are not those that were read from the tail.

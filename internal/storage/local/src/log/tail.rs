@@ -99,7 +99,7 @@ fn is_damage(error: &io::Error) -> bool {
 
 /// Makes it known that the flusher has moved a damaged batch into a segment.
 pub(crate) fn note_flushed_damage(log: &LocalLog, offsets: Range<Offset>) {
-    let base = log.with(|view| match view.location(offsets.start)? {
+    let base = log.view(|view| match view.location(offsets.start)? {
         Location::Segment(at) => Some(view.segments[at].base()),
         Location::Tail(_) | Location::Sealed(_) | Location::End => None,
     });

@@ -59,9 +59,9 @@ impl LogTransactions {
     }
 
     /// The index of the segment at `base`.
-    pub(crate) fn index_mut(&mut self, base: Offset) -> Option<&mut TxnIndex> {
+    pub(crate) fn index(&self, base: Offset) -> Option<&TxnIndex> {
         let at = self.indexes.binary_search_by_key(&base, |index| index.base).ok()?;
-        self.indexes.get_mut(at)
+        self.indexes.get(at)
     }
 
     /// Searches the transactions in memory. Returns the indexes that the search needs too.
@@ -84,7 +84,7 @@ impl Readers {
         let offset = search.range().start;
         for index in indexes {
             // Compaction removes an index together with the aborted records.
-            let is_cleaned = || log.with(|view| view.log_start <= offset && index.base < view.cleaned_end());
+            let is_cleaned = || log.view(|view| view.log_start <= offset && index.base < view.cleaned_end());
             if index.matters_to(&search)
                 && let Err(error) = self.search_index(log, index, &mut search)
                 && !is_cleaned()
@@ -100,25 +100,14 @@ impl Readers {
         let now = self.clock.monotonic();
         // The order matters: another thread withdraws the trust before it loads the pages.
         let is_trusted = is_cached(file.as_ref(), 0..index.len())
-            && log.with(|view| {
-                view.transactions.index_mut(index.base).is_some_and(|it| now < it.trusted_until)
-            });
+            && log.view(|view| view.transactions.index(index.base).is_some_and(|it| now < it.trusted_until));
         if !is_trusted {
-            trust_until(log, index, Duration::ZERO);
+            log.state.trust_index(index, Duration::ZERO);
             index.check(file.as_ref())?;
-            trust_until(log, index, now + TRUST_PERIOD);
+            log.state.trust_index(index, now + TRUST_PERIOD);
         }
         index.search(file.as_ref(), search)
     }
-}
-
-/// Sets until when an index needs no check. The check of an earlier, shorter version proves nothing.
-pub(super) fn trust_until(log: &LocalLog, index: &TxnIndex, time: Duration) {
-    log.with(|view| {
-        if let Some(current) = view.transactions.index_mut(index.base) {
-            current.trusted_until = if current.entries == index.entries { time } else { Duration::ZERO };
-        }
-    });
 }
 
 /// The offsets that need an index, and a description, if this error means that it is damaged.

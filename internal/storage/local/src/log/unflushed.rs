@@ -45,7 +45,7 @@ impl LocalLog {
             files += usize::from(previous.replace(file) != Some(file));
             files <= self.readers.run_files
         };
-        let (mut run, unsorted) = self.with(|view| match view.location(offset) {
+        let (mut run, unsorted) = self.view(|view| match view.location(offset) {
             Some(Location::Tail(first)) => Ok((view.run_from(first, max_bytes, BATCHES_MAX), None)),
             Some(Location::Sealed(unsorted)) => Ok((Vec::new(), Some(unsorted))),
             _ => Err(moved()),
@@ -70,7 +70,7 @@ impl LocalLog {
 
     /// Replaces the error of a read at `offset` if the log no longer needs the file.
     pub(super) fn moved_or(&self, offset: Offset, error: io::Error) -> io::Error {
-        match self.is_deleted() || self.with(|view| offset < view.flushed_end) {
+        match self.is_deleted() || self.view(|view| offset < view.flushed_end) {
             true => moved(),
             // Callers would try again after these kinds.
             false if is_moved(&error) || error.kind() == ErrorKind::NotFound => {
@@ -90,13 +90,16 @@ impl LocalLog {
             if let Some(batch) = sealed.as_mut().and_then(Iterator::next) {
                 return batch.map_err(|error| self.moved_or(offset, error));
             }
-            let view = self.view.lock();
-            match view.location(offset) {
-                Some(Location::Tail(at)) => return Ok(view.tail[at].to_sealed(self.id)),
+            let in_tail = self.view(|view| match view.location(offset) {
+                Some(Location::Tail(at)) => Ok(Some(view.tail[at].to_sealed(self.id))),
                 Some(Location::Sealed(unsorted)) => {
                     *sealed = Some(self.readers.files.sealed.batches(self.id, unsorted, offset));
+                    Ok(None)
                 }
-                _ => return Err(moved()),
+                _ => Err(moved()),
+            });
+            if let Some(batch) = in_tail? {
+                return Ok(batch);
             }
         }
     }

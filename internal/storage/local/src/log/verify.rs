@@ -9,7 +9,7 @@ use super::{
     LocalLog, Readers,
     content::{SegmentError, WRONG_CRC},
     seek::Seek,
-    transactions::{damage_of, trust_until},
+    transactions::damage_of,
 };
 use crate::{
     disk::unless_missing,
@@ -38,10 +38,10 @@ impl Readers {
     ) -> io::Result<Vec<DamagedPart>> {
         let base = segment.base();
         // The lengths must belong to the same moment as the end.
-        let (end, mut lens, log_start, is_closed, is_swapping, txn_index) = log.with(|view| {
+        let (end, mut lens, log_start, is_closed, is_swapping, txn_index) = log.view(|view| {
             let lens = [segment.len(), segment.index_len(), segment.time_index_len()];
             let is_closed = view.active.is_some_and(|active| base < active.base);
-            let txn_index = view.transactions.index_mut(base).copied();
+            let txn_index = view.transactions.index(base).copied();
             (view.end_of(segment), lens, view.log_start, is_closed, view.is_swapping, txn_index)
         });
         let mut found = Vec::new();
@@ -92,7 +92,7 @@ impl Readers {
             && let Err(error) = open(Part::TxnIndex).and_then(|file| index.check(file.as_ref()))
         {
             let (offsets, what) = damage_of(&index, &error).ok_or(error)?;
-            trust_until(log, &index, Duration::ZERO);
+            log.state.trust_index(&index, Duration::ZERO);
             note(Part::TxnIndex, offsets, what);
         }
         // Beside damaged batches the indexes stay, because they tell the offsets and times of those batches.

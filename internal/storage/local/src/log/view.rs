@@ -1,14 +1,13 @@
 //! The state of a log that readers see: its bounds, the batches that are not in a segment yet, and the
 //! segments.
 //!
-//! The WAL thread adds durable batches, the flusher moves them into segments, and the keeper removes old
-//! segments. Each holds the log's lock for a moment only. There is no I/O here.
+//! Only the transitions in [`state`](super::state) change the view of an open log. There is no I/O here.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{Aborted, AbortedSearch, LogBounds, Tiers};
+use ottla_storage::{AbortedSearch, LogBounds, Tiers};
 
 use crate::{
     log::{epochs::Epochs, transactions::LogTransactions},
@@ -19,8 +18,6 @@ use crate::{
 
 /// Memory for one unflushed batch, besides its bytes.
 pub(crate) const TAIL_ENTRY_COST: usize = size_of::<TailEntry>();
-/// An empty tail keeps space for this many batches.
-const TAIL_CAPACITY_MIN: usize = 4;
 
 /// A durable batch that is not in a segment yet.
 #[derive(Clone, Debug)]
@@ -73,7 +70,7 @@ pub struct LogView {
     pub flushed_end: Offset,
     pub epochs: Epochs,
     pub transactions: LogTransactions,
-    /// The records between the segments and the tail. Only a holder of the lock of the log's files changes this.
+    /// The records between the segments and the tail.
     pub unsorted: Option<Unsorted>,
     /// The batches before this offset have left the arena without being flushed.
     pub(crate) postponed_end: Offset,
@@ -91,6 +88,8 @@ pub struct LogView {
     pub(crate) checkpointed_segment: Option<Offset>,
     /// Whether compaction is replacing segments. None may be removed meanwhile.
     pub(crate) is_swapping: bool,
+    /// Whether a deletion of the log has dropped its unflushed batches.
+    pub(super) is_deleted: bool,
 }
 
 /// Where the record at an offset is.
@@ -125,6 +124,7 @@ impl LogView {
             synced_segment: None,
             checkpointed_segment: None,
             is_swapping: false,
+            is_deleted: false,
         }
     }
 
@@ -174,64 +174,9 @@ impl LogView {
         self.unsorted.is_some() || self.postponed_end > self.flushed_end
     }
 
-    /// Drops the bytes of the oldest batches of the tail from the arena.
-    pub(crate) fn postpone(&mut self, is_old: impl Fn(&TailEntry) -> bool) {
-        let first = self.tail.partition_point(|entry| entry.next <= self.postponed_end);
-        for entry in self.tail.range_mut(first..).take_while(|entry| is_old(entry)) {
-            (entry.bytes, self.postponed_end) = (None, entry.next);
-        }
-    }
-
     /// How many batches of the tail lie in the WAL files before this sequence.
     pub(crate) fn count_before(&self, sequence: u64) -> usize {
         self.tail.partition_point(|entry| entry.wal.header.sequence < sequence)
-    }
-
-    /// Moves the batches in the files before `sequence` from the tail to the unsorted records. Returns them like [`flushed`](Self::flushed).
-    pub(crate) fn seal_before(&mut self, sequence: u64) -> Vec<TailEntry> {
-        let sealed = self.take_from_tail(self.count_before(sequence));
-        for entry in &sealed {
-            let (end, last_file, time) = (entry.next, entry.wal.header.sequence, self.time_of(entry));
-            self.unsorted = Some(Unsorted::with_batch(self.unsorted, end, entry.len.into(), last_file, time));
-        }
-        sealed
-    }
-
-    /// Removes the unsorted records before `next`, which have this length. They are in a segment now, or deleted.
-    pub(crate) fn sorted(&mut self, next: Offset, bytes: u64) {
-        self.flushed_end = next;
-        let rest = self.unsorted.filter(|it| it.end > next);
-        self.unsorted = rest.map(|it| Unsorted { bytes: it.bytes.saturating_sub(bytes), ..it });
-    }
-
-    /// Removes all batches that are in no segment. Returns those of the tail like [`flushed`](Self::flushed).
-    pub(crate) fn drop_unflushed(&mut self) -> Vec<TailEntry> {
-        self.sorted(self.tail_start(), 0);
-        self.flushed(usize::MAX)
-    }
-
-    /// Appends a durable batch.
-    pub(crate) fn push(&mut self, entry: TailEntry) {
-        debug_assert_eq!(entry.base, self.high_watermark, "offsets are dense");
-        self.high_watermark = entry.next;
-        self.epochs.note(entry.epoch, entry.base);
-        self.tail_bytes += entry.len as usize;
-        self.tail.push_back(entry);
-    }
-
-    /// Appends a durable batch that has bypassed the WAL. All earlier batches are in segments too.
-    pub(crate) fn push_bypassed(&mut self, base: Offset, next: Offset, epoch: LeaderEpoch) {
-        debug_assert!(self.tail.is_empty() && base == self.high_watermark, "offsets are dense");
-        (self.high_watermark, self.flushed_end) = (next, next);
-        self.epochs.note(epoch, base);
-    }
-
-    /// Makes the new bytes of the active segment visible.
-    pub(crate) fn publish(&mut self, reached: ActiveSegment) {
-        self.active = Some(reached);
-        if let Some(segment) = self.segments.last() {
-            segment.publish(&reached);
-        }
     }
 
     /// Finds an offset that is within the bounds. `None` if the log has lost it.
@@ -265,26 +210,6 @@ impl LogView {
         self.tail.iter().skip(first).take(max_entries).take_while(fits).cloned().collect()
     }
 
-    /// Removes the first entries of the tail, which are in a segment now. Returns them, so that the caller
-    /// can drop them without the lock.
-    pub(crate) fn flushed(&mut self, entries: usize) -> Vec<TailEntry> {
-        let done = self.take_from_tail(entries);
-        if let Some(last) = done.last() {
-            self.flushed_end = last.next;
-        }
-        done
-    }
-
-    fn take_from_tail(&mut self, entries: usize) -> Vec<TailEntry> {
-        let done = Vec::from_iter(self.tail.drain(..entries.min(self.tail.len())));
-        self.tail_bytes -= done.iter().map(|entry| entry.len as usize).sum::<usize>();
-        // Otherwise each log would keep the memory of its longest tail, which no budget counts.
-        if self.tail.capacity() > 4 * self.tail.len() {
-            self.tail.shrink_to((2 * self.tail.len()).max(TAIL_CAPACITY_MIN));
-        }
-        done
-    }
-
     /// The offset after the last record of the segment with this index.
     pub(crate) fn segment_end(&self, index: usize) -> Offset {
         self.segments.get(index + 1).map_or(self.flushed_end, |next| next.base())
@@ -294,32 +219,6 @@ impl LogView {
     pub(crate) fn end_of(&self, segment: &Arc<Segment>) -> Option<Offset> {
         let at = self.segments.partition_point(|it| it.base() < segment.base());
         Arc::ptr_eq(self.segments.get(at)?, segment).then(|| self.segment_end(at))
-    }
-
-    /// The oldest index that lacks aborted transactions, and these transactions.
-    pub(crate) fn next_to_index(&mut self) -> Option<(TxnIndex, Vec<Aborted>)> {
-        let unindexed = &mut self.transactions.unindexed;
-        unindexed.drain(..unindexed.partition_point(|it| it.last < self.log_start));
-        let marker = unindexed.first()?.last;
-        let Some(Location::Segment(at)) = self.location(marker) else { return None };
-        let (base, end) = (self.segments[at].base(), self.segment_end(at));
-        let aborted = self.transactions.unindexed.iter().take_while(|it| it.last < end).copied().collect();
-        Some((self.transactions.index_mut(base).map_or(TxnIndex::empty(base), |index| *index), aborted))
-    }
-
-    /// Publishes the index of [`next_to_index`](Self::next_to_index) with its new entries.
-    pub(crate) fn indexed(&mut self, index: TxnIndex) {
-        let LogTransactions { indexes, unindexed, .. } = &mut self.transactions;
-        *unindexed = unindexed.split_off(unindexed.partition_point(|it| it.last <= index.last));
-        indexes.pop_if(|last| last.base == index.base);
-        indexes.push(index);
-    }
-
-    /// Forgets the aborted transactions whose segments were removed or cleaned.
-    pub(crate) fn forget_removed_indexes(&mut self) {
-        let first = self.cleaned_end();
-        self.transactions.indexes.retain(|index| index.base >= first);
-        self.transactions.unindexed.retain(|aborted| aborted.last >= first);
     }
 
     /// The offset after the segments that were removed or cleaned.
@@ -357,7 +256,7 @@ impl LogView {
     }
 
     /// A batch without timestamps counts by the time of its append.
-    fn time_of(&self, entry: &TailEntry) -> TimestampMs {
+    pub(super) fn time_of(&self, entry: &TailEntry) -> TimestampMs {
         if entry.max_timestamp == TimestampMs::NONE { self.appended_at } else { entry.max_timestamp }
     }
 

@@ -11,6 +11,7 @@ use crate::{
     checkpoint::LogCheckpoint,
     log::{
         epochs::Epochs,
+        invariants::check_offsets,
         transactions::LogTransactions,
         view::{LogView, TailEntry},
     },
@@ -101,31 +102,33 @@ impl RecoveringLog {
                 append.base_offset
             ));
         }
-        self.view.appended_at = now;
         self.next = next;
         if let Some(end) = append.bypassed {
             let same = self.view.active.filter(|active| active.base == end.base);
             self.indexed_len = Some(same.map_or(0, |active| self.indexed_len.unwrap_or(active.len)));
             self.view.active = Some(end.extend(same));
             self.view.drop_unflushed();
-            self.view.push_bypassed(append.base_offset, next, append.epoch);
+            self.view.push_bypassed(append.base_offset, next, append.epoch, now);
             return Ok(());
         }
-        self.view.push(TailEntry {
-            base: append.base_offset,
-            next,
-            epoch: append.epoch,
-            max_timestamp: header.max_timestamp,
-            bytes: None,
-            wal: event.file.clone(),
-            at: event.record_at + u64::from(append.position),
-            len: append.len,
-            crc: append.crc,
-        });
+        self.view.push(
+            TailEntry {
+                base: append.base_offset,
+                next,
+                epoch: append.epoch,
+                max_timestamp: header.max_timestamp,
+                bytes: None,
+                wal: event.file.clone(),
+                at: event.record_at + u64::from(append.position),
+                len: append.len,
+                crc: append.crc,
+            },
+            now,
+        );
         Ok(())
     }
 
-    /// Checks that everything the checkpoint accounts for was found.
+    /// Checks that everything the checkpoint accounts for was found, and that its offsets fit together.
     pub(super) fn check_complete(&self) -> Result<(), String> {
         let end = self.view.high_watermark;
         if end < self.state_end {
@@ -134,7 +137,7 @@ impl RecoveringLog {
                 self.state_end.0 - 1
             ));
         }
-        Ok(())
+        Ok(check_offsets(&self.view)?)
     }
 
     /// Repairs the log's files and finds its segments.
@@ -221,13 +224,7 @@ impl RecoveringLog {
             names.iter().filter_map(|name| parse_name(name)).filter(|(_, part)| *part == Part::TxnIndex)
         {
             // Replay has found the later entries again. Readers report a file that is too short.
-            cut(
-                files,
-                id,
-                base,
-                part,
-                self.view.transactions.index_mut(base).map_or(0, |index| index.len()),
-            )?;
+            cut(files, id, base, part, self.view.transactions.index(base).map_or(0, |index| index.len()))?;
         }
         Ok(RecoveredLog { view: self.view, next: self.next })
     }

@@ -25,10 +25,10 @@ impl RemoteFiles {
         &self,
         files: &SegmentFiles,
         removals: &Removals,
-        log: &LocalLog,
+        log: &Arc<LocalLog>,
         segments: &[Arc<Segment>],
     ) -> io::Result<usize> {
-        let Some(_rewriting) = log.rewriting.try_lock() else { return Ok(0) };
+        let Some(_lease) = log.try_lease() else { return Ok(0) };
         let (mut rows, mut held) = (Vec::new(), Vec::new());
         for segment in segments {
             // No index may be rebuilt meanwhile.
@@ -65,7 +65,7 @@ impl RemoteFiles {
             return Ok(Some(rows));
         }
         // Recovery must find the active segment of the checkpoint on the disk.
-        if !log.with(|view| view.end_of(segment).is_some() && Some(base) < view.checkpointed_segment) {
+        if !log.view(|view| view.end_of(segment).is_some() && Some(base) < view.checkpointed_segment) {
             return Ok(None);
         }
         for (part, len) in

@@ -50,7 +50,7 @@ impl RemoteFiles {
         let (Some(batches), Some(row)) = (row_of(Part::Log)?, row_of(part)?) else { return Ok(false) };
         let Some(names) = segment.hold_names().filter(|_| !segment.is_remote()) else { return Ok(false) };
         // The flusher may still write to an active segment that has lost its name.
-        let is_active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
+        let is_active = log.view(|view| view.active.is_some_and(|active| active.base == segment.base()));
         if matches!(part, Part::Index | Part::TimeIndex)
             || batches.len > segment.len()
             || !self.is_same_round(&batches, segment.cleaned())?
@@ -255,7 +255,7 @@ impl RemoteFiles {
         let mut write = |bytes: &[u8], at| {
             let _turn = files.gate.untimed_turn(Backlog::HIGH);
             // The flusher writes the last block of the active segment again.
-            let _files = log.map(LocalLog::lock_files);
+            let _files = log.map(LocalLog::write_lock);
             written += bytes.len();
             target.file.write_all_at(&[IoSlice::new(bytes)], at)
         };

@@ -91,7 +91,7 @@ struct LogBytes {
 impl LogBytes {
     /// Counts a log, and returns whether its records may be deleted.
     fn add(&mut self, log: &LocalLog) -> bool {
-        let (stored, pending) = log.with(|view| {
+        let (stored, pending) = log.view(|view| {
             self.unsorted.extend(view.unsorted);
             let new_blocks = if view.tail_bytes > 0 && view.active.is_none() { 2 * BLOCK } else { 0 };
             (

@@ -86,7 +86,7 @@ impl Eviction {
 
 /// A closed segment of a tiered log that is on the disk.
 struct Candidate<'a> {
-    log: &'a LocalLog,
+    log: &'a Arc<LocalLog>,
     segment: Arc<Segment>,
     /// The greatest time of this and the earlier candidates of its log, so that they leave in order.
     time: TimestampMs,
@@ -111,7 +111,7 @@ impl Retention {
     pub(super) fn close_for_local_retention(&mut self, log: &Arc<LocalLog>) {
         if self.eviction.is_some()
             && let Some(tiering) = log.tiering().filter(|it| !it.is_paused)
-            && let Some(active) = log.with(|view| view.segments.last().cloned())
+            && let Some(active) = log.view(|view| view.segments.last().cloned())
             && active.len() >= CLOSED_BYTES_MIN.min(log.settings().segment_bytes.into())
             && self.exceeds(tiering, active.len(), self.time_of(log, &active))
         {
@@ -161,7 +161,7 @@ impl Retention {
         }
         left.waiting_bytes = waiting.bytes;
         left.needs_sorting =
-            excess > waiting.bytes && logs.iter().any(|log| log.with(|view| view.unsorted.is_some()));
+            excess > waiting.bytes && logs.iter().any(|log| log.view(|view| view.unsorted.is_some()));
         result
     }
 
@@ -170,7 +170,7 @@ impl Retention {
         let bytes_max = (room + logs.iter().map(|log| log.local_size()).sum::<u64>()) / ACTIVE_PARTS;
         let mut active =
             Vec::from_iter(logs.iter().filter_map(|log| {
-                log.with(|view| Some((view.active?.len, log, view.segments.last()?.clone())))
+                log.view(|view| Some((view.active?.len, log, view.segments.last()?.clone())))
             }));
         active.lean_sort_by_key(|(len, ..)| Reverse(*len));
         let (mut bytes, mut segment_bytes) = (active.iter().map(|(len, ..)| len).sum::<u64>(), bytes_max / 2);
@@ -192,7 +192,7 @@ impl Retention {
         let mut candidates = Vec::new();
         for log in logs {
             let (mut later_bytes, mut time) = (log.local_size(), TimestampMs::NONE);
-            let closed = log.with(|view| {
+            let closed = log.view(|view| {
                 let kept = view.segments.windows(2).filter(|pair| pair[1].base() > view.log_start);
                 Vec::from_iter(kept.map(|pair| &pair[0]).filter(|it| !it.is_remote()).cloned())
             });

@@ -22,7 +22,7 @@ pub(super) enum Expired {
 
 /// The state of a log at one moment.
 #[derive(Debug)]
-pub(super) struct LogState {
+pub(super) struct Snapshot {
     /// Oldest first. The last one is the active one.
     pub(super) segments: Vec<Arc<Segment>>,
     /// The greatest timestamp of the records that are in no segment yet; `None` if there are none.
@@ -40,10 +40,10 @@ pub(super) struct LogState {
     high_watermark: Offset,
 }
 
-impl LogState {
+impl Snapshot {
     pub(super) fn of(log: &LocalLog) -> Self {
         // The lengths must belong to the same moment as the offsets, and the active segment grows.
-        log.with(|view| Self {
+        log.view(|view| Self {
             segments: view.segments.clone(),
             tail_time: view.tail_time(),
             active_bytes: view.segments.last().map_or(0, |active| active.len()),
@@ -104,14 +104,14 @@ mod tests {
     use super::*;
 
     /// A log with segments of these lengths, each of which has as many records.
-    fn log(lens: &[u64], tail_bytes: u64, log_start: i64) -> LogState {
+    fn log(lens: &[u64], tail_bytes: u64, log_start: i64) -> Snapshot {
         let mut base = 0;
         let segment = |len: &u64| {
             let segment = Segment::closed(LogId(1), Offset(base), *len, 0, 0);
             base += len.cast_signed();
             Arc::new(segment)
         };
-        LogState {
+        Snapshot {
             segments: lens.iter().map(segment).collect(),
             tail_time: None,
             active_bytes: lens.last().copied().unwrap_or(0),

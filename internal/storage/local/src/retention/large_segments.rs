@@ -13,7 +13,12 @@ use std::{
 use ottla_storage::Log;
 
 use super::{Retention, SETTING};
-use crate::{cleaner::Closed, full_disk::is_full, log::LocalLog, segment::Segment};
+use crate::{
+    cleaner::Closed,
+    full_disk::is_full,
+    log::{Lease, LocalLog},
+    segment::Segment,
+};
 
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
 /// Limits the wait for a checkpoint, which may find the disk full.
@@ -59,13 +64,13 @@ impl Retention {
 
     fn shorten(&self, large: &LargeSegment, pauses: &mut Range<u32>) -> io::Result<()> {
         let LargeSegment { log, segment, kept_bytes } = large;
-        let _rewriting = log.rewriting.try_lock().ok_or(ErrorKind::ResourceBusy)?;
-        let end = log.with(|view| view.end_of(segment)).ok_or(ErrorKind::Interrupted)?;
-        if log.with(|view| view.active.is_none_or(|active| active.base < end)) {
+        let log = &log.try_lease().ok_or(ErrorKind::ResourceBusy)?;
+        let end = log.view(|view| view.end_of(segment)).ok_or(ErrorKind::Interrupted)?;
+        if log.view(|view| view.active.is_none_or(|active| active.base < end)) {
             return Err(io::Error::other("the next segment cannot be created"));
         }
         // Recovery could still truncate the segments that are newer than the last checkpoint.
-        while log.with(|view| view.checkpointed_segment) < Some(end) && !log.is_deleted() {
+        while log.view(|view| view.checkpointed_segment) < Some(end) && !log.is_deleted() {
             pauses.next().ok_or(ErrorKind::TimedOut)?;
             self.flush_queue.want_checkpoint(log);
             self.cleaner.pacer.sleep(CHECKPOINT_PAUSE)?;
@@ -82,13 +87,13 @@ impl Retention {
         }
     }
 
-    fn keep_end(&self, log: &Arc<LocalLog>, closed: &Closed, kept_bytes: u64) -> io::Result<()> {
+    fn keep_end(&self, log: &Lease<'_>, closed: &Closed, kept_bytes: u64) -> io::Result<()> {
         let cut = self.cleaner.find_cut(&closed.segment, kept_bytes)?;
         if !(closed.segment.base()..closed.end).contains(&cut.offset) {
             return Err(ErrorKind::InvalidData.into());
         }
         if log.bounds().log_start < cut.offset {
-            self.finish(vec![self.move_log_start(log.clone(), cut.offset, SETTING)]);
+            self.finish(vec![self.move_log_start(Arc::clone(log), cut.offset, SETTING)]);
         }
         if log.bounds().log_start < cut.offset {
             return Err(ErrorKind::Interrupted.into());

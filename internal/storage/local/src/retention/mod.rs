@@ -135,13 +135,13 @@ impl Retention {
     /// without timestamps are written at once, because the time of that write counts for them. A postponed log needs neither.
     fn roll_if_due(&mut self, log: &Arc<LocalLog>) {
         let settings = log.settings();
-        let is_due = |view: &mut LogView| {
+        let is_due = |view: &LogView| {
             !view.is_postponed()
                 && (view.spans_more_than(settings.segment_age)
                     || view.tail.iter().any(|it| it.max_timestamp == TimestampMs::NONE))
         };
         if settings.retention_age.is_some()
-            && log.with(is_due)
+            && log.view(is_due)
             && let Err(error) = self.cleaner.writer.flush_log(log, 0, &|| Backlog::HALF)
             && !is_full(&error)
         {
@@ -152,7 +152,7 @@ impl Retention {
     /// Decides which records of a log are not kept any more. Adds its name to `failing` if their age is unknown.
     fn expired(&self, log: &Arc<LocalLog>, failing: &mut Vec<Arc<str>>) -> Expired {
         let settings = log.settings();
-        let state = expired::LogState::of(log);
+        let state = expired::Snapshot::of(log);
         let mut count = settings.retention_bytes.map_or(0, |keep| state.beyond_size(keep));
         let mut fail = |detail: String| {
             self.conditions.raise(&RETENTION_FAILS, Case::of_log(&log.name(), &detail));
@@ -192,7 +192,7 @@ impl Retention {
             // The files of sorted batches may vanish.
             if let Err(error) = walked
                 && !RemoteError::is_not_local(&error)
-                && log.with(|view| view.flushed_end <= rest.start)
+                && log.view(|view| view.flushed_end <= rest.start)
             {
                 fail(format!("cannot tell which records are old: {error}"));
             }
@@ -267,14 +267,14 @@ impl Retention {
 
     /// Returns the offset after a segment, which it closes if necessary. `None` if the segment is busy or was replaced.
     fn close(&mut self, log: &Arc<LocalLog>, segment: &Arc<Segment>) -> Option<Offset> {
-        let is_active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
+        let is_active = log.view(|view| view.active.is_some_and(|active| active.base == segment.base()));
         match if is_active { self.cleaner.writer.close_segment(log) } else { Ok(true) } {
             Ok(true) => {}
             Ok(false) => return None,
             // The flusher leaves the segment once its records are deleted, which needs neither space nor intact files.
             Err(error) => tracing::debug!("{}: cannot close a segment: {error}", log.name()),
         }
-        log.with(|view| Some(view.segment_end(view.segments.iter().position(|it| Arc::ptr_eq(it, segment))?)))
+        log.view(|view| Some(view.segment_end(view.segments.iter().position(|it| Arc::ptr_eq(it, segment))?)))
     }
 
     fn move_log_start(&self, log: Arc<LocalLog>, offset: Offset, cause: &'static str) -> LogStartMove {
@@ -294,7 +294,7 @@ impl Retention {
             if matches!(moved.blocking_recv(), Ok(Ok(()))) {
                 log_deletion(&log.name(), deleted, cause);
                 self.remove_segments(&log);
-                if log.with(|view| view.active.is_some() && view.log_start >= view.flushed_end) {
+                if log.view(|view| view.active.is_some() && view.log_start >= view.flushed_end) {
                     self.flush_queue.leave_segment(log);
                 }
             }
@@ -306,8 +306,8 @@ impl Retention {
     fn remove_deleted(&self, log: Arc<LocalLog>) {
         self.remove_segments(&log);
         let removable = self.flush_queue.uncopied.removable_end(&log);
-        if expired::LogState::of(&log).is_emptied(EMPTIED_BYTES)
-            && log.with(|view| view.active.is_some() && view.flushed_end <= removable)
+        if expired::Snapshot::of(&log).is_emptied(EMPTIED_BYTES)
+            && log.view(|view| view.active.is_some() && view.flushed_end <= removable)
         {
             self.flush_queue.leave_segment(log);
         }
@@ -317,28 +317,15 @@ impl Retention {
     fn remove_segments(&self, log: &Arc<LocalLog>) {
         let removable = self.flush_queue.uncopied.removable_end(log);
         let (start, is_due) =
-            log.with(|view| (view.flushed_end, view.is_postponed() && removable > view.flushed_end));
+            log.view(|view| (view.flushed_end, view.is_postponed() && removable > view.flushed_end));
         if is_due {
             // This reads directories. On the flusher's thread, producers would wait for that.
             self.cleaner.writer.leave_segment(log);
-            if log.with(|view| view.flushed_end > start) {
+            if log.view(|view| view.flushed_end > start) {
                 self.cleaner.files.sealed.note_deletion();
             }
         }
-        let removed = log.with(|view| {
-            let is_left = view.active.is_none() && view.flushed_end <= removable;
-            let followed = view.segments.iter().skip(1).take_while(|next| next.base() <= removable).count();
-            let count = if view.is_swapping {
-                0
-            } else if is_left {
-                view.segments.len()
-            } else {
-                followed
-            };
-            let removed = Vec::from_iter(view.segments.drain(..count));
-            view.forget_removed_indexes();
-            removed
-        });
+        let removed = log.state.trim_segments(removable);
         if !removed.is_empty() {
             self.removals.remove_segments(removed);
             self.flush_queue.mark_changed(log);

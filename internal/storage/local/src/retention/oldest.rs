@@ -45,7 +45,7 @@ impl ExpendableLog {
     /// Leaves out the active segment and the unsorted records, if they have less than `spared_bytes` together.
     pub(super) fn of(log: Arc<LocalLog>, spared_bytes: u64) -> Self {
         let (mut segments, unsorted, tail_bytes) = log
-            .with(|view| (view.segments.clone(), UnsortedRest::of(log.id(), view), view.tail_bytes as u64));
+            .view(|view| (view.segments.clone(), UnsortedRest::of(log.id(), view), view.tail_bytes as u64));
         let bytes_of = |rest: Option<UnsortedRest>| rest.map_or(0, |rest| rest.unsorted.bytes);
         let is_spared = segments.last().map_or(0, |active| active.len()) + bytes_of(unsorted) < spared_bytes;
         let (unsorted, closed) = (unsorted.filter(|_| !is_spared), segments.len().saturating_sub(1));
@@ -127,7 +127,7 @@ impl Oldest<'_> {
     pub(super) fn waits_for_transaction(&self, log: &ExpendableLog) -> bool {
         log.closed > 0
             && self.kept_bytes(log, 0).is_some()
-            && Some(log.log.bounds().last_stable) < log.log.with(|view| view.end_of(&log.segments[0]))
+            && Some(log.log.bounds().last_stable) < log.log.view(|view| view.end_of(&log.segments[0]))
     }
 
     /// How much of a segment stays, if it holds most of its log and is much larger than the limit would have made it.
@@ -174,7 +174,7 @@ impl Oldest<'_> {
         // The last ones count like an active segment.
         Some((
             rest,
-            if rest.is_empty() { newest?.max(log.log.with(|view| view.appended_at)) } else { newest? },
+            if rest.is_empty() { newest?.max(log.log.view(|view| view.appended_at)) } else { newest? },
         ))
     }
 
@@ -182,7 +182,7 @@ impl Oldest<'_> {
         let segment = &log.segments[at];
         // Deleted records that wait for the bucket go before any others.
         if at < log.closed
-            && log.log.with(|view| view.end_of(segment).is_some_and(|end| end <= view.log_start))
+            && log.log.view(|view| view.end_of(segment).is_some_and(|end| end <= view.log_start))
         {
             return Ok(TimestampMs(i64::MIN));
         }
@@ -201,7 +201,7 @@ impl Oldest<'_> {
         Ok(if at < log.closed || log.unsorted.is_some() {
             time
         } else {
-            time.max(log.log.with(|view| view.appended_at))
+            time.max(log.log.view(|view| view.appended_at))
         })
     }
 }

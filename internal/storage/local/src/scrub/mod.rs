@@ -88,7 +88,7 @@ impl ScrubState {
 
 /// Whether the record before `end` is neither in a segment nor deleted.
 fn is_unflushed(logs: &Logs, log: LogId, end: Offset) -> bool {
-    live_log(logs, log).is_some_and(|log| log.with(|view| end > view.flushed_end.max(view.log_start)))
+    live_log(logs, log).is_some_and(|log| log.view(|view| end > view.flushed_end.max(view.log_start)))
 }
 
 fn live_log(logs: &Logs, log: LogId) -> Option<Arc<LocalLog>> {

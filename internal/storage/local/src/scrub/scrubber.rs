@@ -247,7 +247,7 @@ impl Rounds {
     fn scrub_records(&mut self, (first, offset): (LogId, Offset), interval: Duration) -> io::Result<()> {
         let logs = self.scrubber.sorted_logs();
         // The pauses take half of the interval. The rest is for the reads themselves, and for new records.
-        let in_segments = logs.iter().map(|log| log.with(|view| view.local_segment_bytes()));
+        let in_segments = logs.iter().map(|log| log.view(|view| view.local_segment_bytes()));
         let bytes = in_segments.sum::<u64>() + self.scrubber.files.sealed.bytes();
         self.rate = RATE_MIN.max(2.0 * bytes as f64 / interval.as_secs_f64());
         // Sealed files come first, so that the round also meets the records that are sorted meanwhile.
@@ -260,7 +260,7 @@ impl Rounds {
         }
         for log in logs.into_iter().filter(|log| first == WAL_FILES || log.id() >= first) {
             // A producer may be faster than the scrubber.
-            let (id, end) = (log.id(), log.with(|view| view.flushed_end));
+            let (id, end) = (log.id(), log.view(|view| view.flushed_end));
             let mut from = if id == first { offset } else { Offset::ZERO };
             while let Some(base) = segment_from(&log, from).map(|it| it.base()).filter(|base| *base < end) {
                 self.advance(id, base)?;
@@ -349,7 +349,7 @@ impl Rounds {
 
 /// The first segment that begins at `offset` or later.
 fn segment_from(log: &LocalLog, offset: Offset) -> Option<Arc<Segment>> {
-    log.with(|view| view.segments.get(view.segments.partition_point(|it| it.base() < offset)).cloned())
+    log.view(|view| view.segments.get(view.segments.partition_point(|it| it.base() < offset)).cloned())
 }
 
 /// Whether neither retention, eviction, compaction nor a deletion has begun to remove the segment's files.
@@ -362,7 +362,7 @@ fn is_current(log: &LocalLog, segment: &Arc<Segment>) -> bool {
 
 /// The offsets between the log start and the first segment. Retention moves the log start before it removes a file.
 fn missing_start(log: &LocalLog) -> Option<DamagedRange> {
-    let offsets = log.with(|view| Some(view.log_start..view.segments.first()?.base()))?;
+    let offsets = log.view(|view| Some(view.log_start..view.segments.first()?.base()))?;
     let file = DamagedFile::Segment(offsets.start, Part::Log);
     let what =
         "the segment is missing; if you have deleted it, `ottla topic delete-records` can drop these offsets";

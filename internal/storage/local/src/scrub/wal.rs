@@ -99,7 +99,7 @@ impl Scrubber {
     fn lost_batches(&self, number: u64) -> Vec<DamagedRange> {
         let mut lost = Vec::new();
         for log in self.sorted_logs() {
-            let entries = log.with(|view| {
+            let entries = log.view(|view| {
                 Vec::from_iter(
                     view.tail.iter().filter(|it| it.bytes.is_none() && it.wal.number == number).cloned(),
                 )

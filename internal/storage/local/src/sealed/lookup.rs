@@ -64,6 +64,11 @@ impl SealedBatches<'_> {
                 && batch.log == self.log
                 && (batch.base..batch.next).contains(&self.offset)
             {
+                if batch.next > self.unsorted.end {
+                    let what =
+                        format!("a directory in wal/ lists a batch beyond the end of log {}", self.log);
+                    return Err(io::Error::new(ErrorKind::InvalidData, what));
+                }
                 self.unsorted.first_file = batch.file;
                 return Ok(batch);
             }

@@ -152,18 +152,17 @@ impl Commit {
         for run in placements.chunk_by(|one, other| one.parcel == other.parcel) {
             let log = &run[0].append.log;
             let Some(segment) = parcels[run[0].parcel].1 else { continue };
-            // A checkpoint must see the segment's length and its last offset together.
-            log.with(|view| {
-                // The batches were checked when they arrived, so a waiting consumer needs no reader thread.
-                if let Some(active) = view.segments.last().filter(|_| log.watchers() != 0) {
-                    active.set_checked(active.len(), segment.len);
-                }
-                view.publish(segment);
-                for Placement { append, placed, .. } in run {
-                    view.push_bypassed(placed.base, append.header.next_offset(), placed.epoch);
-                    view.transactions.apply(&append.header, None);
-                }
-            });
+            // The batches were checked when they arrived, so a waiting consumer needs no reader thread.
+            if log.watchers() != 0
+                && let Some(active) = log.segment_at(segment.base)
+            {
+                active.set_checked(active.len(), segment.len);
+            }
+            log.state.append_bypassed(
+                run.iter().map(|it| (&it.append.header, it.placed.epoch)),
+                segment,
+                now,
+            );
             flush_queue.mark_changed(log);
         }
         for Placement { parcel, append, placed, position, bypassed } in placements {
@@ -180,15 +179,17 @@ impl Commit {
                 len: header.length as u32,
                 crc: header.crc,
             });
-            let log_start = append.log.with(|view| {
-                if let Some(entry) = entry {
-                    new_bytes += header.length;
-                    view.push(entry);
-                    view.transactions.apply(header, Outcome::of(header, &parcels[parcel].0[append.at..]));
-                }
-                view.appended_at = now;
-                view.log_start
-            });
+            let log_start = if let Some(entry) = entry {
+                new_bytes += header.length;
+                append.log.state.append(
+                    entry,
+                    header,
+                    Outcome::of(header, &parcels[parcel].0[append.at..]),
+                    now,
+                )
+            } else {
+                append.log.bounds().log_start
+            };
             if bypassed.is_none() && append.log.queue() {
                 flush_queue.push(append.log.clone());
             }
@@ -199,11 +200,7 @@ impl Commit {
         }
         flush_queue.add_bytes(new_bytes);
         for NewLogStart { log, offset, done } in log_starts {
-            log.with(|view| {
-                view.log_start = view.log_start.max(offset);
-                let log_start = view.log_start;
-                view.epochs.start_at(log_start);
-            });
+            log.state.move_start(offset);
             // Mark the log before anything is written to a later file, so that the checkpoint that
             // frees this file includes the log start.
             flush_queue.mark_changed(&log);

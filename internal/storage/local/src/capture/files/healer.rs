@@ -125,7 +125,7 @@ impl<'a> Healer<'a> {
         }
         let (file, mut gaps) = (files.of(&segment, Part::Log)?, Vec::new());
         // The batches of a compacted segment differ from those of the cuts.
-        if let (len, Some(end)) = log.with(|view| (segment.len(), view.end_of(&segment)))
+        if let (len, Some(end)) = log.view(|view| (segment.len(), view.end_of(&segment)))
             && part == Part::Log
             && !segment.has_gaps()
         {
@@ -136,9 +136,9 @@ impl<'a> Healer<'a> {
     }
 
     fn create_if_missing(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<()> {
-        let (files, _writing) = (&self.store.readers.files, log.lock_files());
+        let (files, _writing) = (&self.store.readers.files, log.write_lock());
         let is_missing = files.of(segment, Part::Log).is_err_and(|error| error.kind() == ErrorKind::NotFound);
-        if !is_missing || log.is_deleted() || log.with(|view| view.end_of(segment).is_none()) {
+        if !is_missing || log.is_deleted() || log.view(|view| view.end_of(segment).is_none()) {
             return Ok(());
         }
         if log.is_bypassing() {
@@ -201,8 +201,8 @@ impl<'a> Healer<'a> {
 
     fn place(&mut self, log: &LocalLog, header: &BatchHeader, batch: &[u8]) -> io::Result<()> {
         // The lock keeps the batch in its file.
-        let (mut padding, offset) = (log.lock_files(), header.base_offset);
-        let (location, segment, epoch) = log.with(|view| {
+        let (mut padding, offset) = (log.write_lock(), header.base_offset);
+        let (location, segment, epoch) = log.view(|view| {
             let location = view.location(offset);
             let segment = if let Some(Location::Segment(at)) = location {
                 Some(view.segments[at].clone())
@@ -248,9 +248,9 @@ impl<'a> Healer<'a> {
         // A start takes a closed segment that is cut, or whose successor is missing, for a short one.
         let may_grow = gap.bytes.end == len
             && end <= i32::MAX as u64
-            && log.with(|view| {
+            && log.view(|view| {
                 view.active.is_some_and(|active| segment.base() < active.base)
-                    && (offset == segment.base() || view.transactions.index_mut(offset).is_none())
+                    && (offset == segment.base() || view.transactions.index(offset).is_none())
             });
         if offset != gap.offsets.start || (end > gap.bytes.end && !may_grow) {
             return Err(io::Error::other(format!("its position in {} is unknown", name(Part::Log))));

@@ -144,7 +144,7 @@ impl Files {
     fn flush(&self) -> u64 {
         let LogStore { ring, inbox, logs, flush_queue, .. } = &*self.store;
         let (before, logs) = (ring.pressure().active, Vec::from_iter(logs.lock().values().cloned()));
-        if !self.is_disk_full() && logs.iter().any(|log| log.with(|view| !view.tail.is_empty())) {
+        if !self.is_disk_full() && logs.iter().any(|log| log.view(|view| !view.tail.is_empty())) {
             inbox.send(Control::NextFile);
             self.wait(NEXT_FILE_LIMIT, &|| ring.pressure().active > before);
         }

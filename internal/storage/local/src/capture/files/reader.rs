@@ -175,7 +175,7 @@ impl<'a> FileReader<'a> {
             read_around_bad_blocks(file.as_ref(), &mut last, self.copy.identity.last_batch)?;
         }
         let is_cut = self.local.len < self.copy.len;
-        let (start, first) = log.with(|view| (view.log_start, view.segments.first().map(|it| it.base())));
+        let (start, first) = log.view(|view| (view.log_start, view.segments.first().map(|it| it.base())));
         Ok(is_cut
             || BatchHeader::parse(&last).is_ok_and(|it| it.next_offset() < end)
             || (first == Some(segment.base()) && start < segment.base()))

@@ -143,7 +143,7 @@ impl FileGroup {
     ) -> Self {
         let (mut pinned, mut segments) = (Vec::new(), Vec::new());
         let last = saved.active.map(|active| active.base);
-        log.with(|view| {
+        log.view(|view| {
             for (at, segment) in view.segments.iter().enumerate().filter(|(_, it)| Some(it.base()) <= last) {
                 let end = view.segment_end(at).min(saved.flushed_end);
                 if end > saved.log_start {
@@ -242,7 +242,7 @@ impl LocalFile {
 pub(super) fn layout(logs: &Logs, readers: &Readers) -> u64 {
     let logs = Vec::from_iter(logs.lock().values().filter(|log| !log.is_deleted()).cloned());
     let of_log = |log: &Arc<LocalLog>| {
-        let (start, segments) = log.with(|view| (view.log_start, view.segments.clone()));
+        let (start, segments) = log.view(|view| (view.log_start, view.segments.clone()));
         digest(segments.iter().map(|it| (generation(it), it.base())).chain([(log.id().0, start)]))
     };
     let sealed = digest(readers.files.sealed.list().iter().map(|file| file.sequence));

@@ -150,7 +150,7 @@ impl Run {
     }
 
     fn new_batches(&self) -> Vec<UnflushedBatch<'_>> {
-        let appended_at = self.log.with(|view| view.appended_at);
+        let appended_at = self.log.view(|view| view.appended_at);
         let batches = self.parcels.iter().flat_map(|parcel| {
             parcel.appends.iter().map(move |append| UnflushedBatch {
                 base: append.header.base_offset,

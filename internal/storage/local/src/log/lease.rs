@@ -1,0 +1,92 @@
+//! Who may change the segments of a log, and the order of the locks.
+//!
+//! | change | who makes it | what it needs |
+//! |---|---|---|
+//! | replace closed segments | a cleaner, to compact them; retention, to shorten one | the [`Lease`] |
+//! | evict closed segments to the bucket | retention | the [`Lease`] |
+//! | append, close or begin a segment | the flusher, a bypass thread, a cleaner, retention | the [`WriteLock`] |
+//! | heal bytes in place | the scrubber, the bucket's copier | the [`WriteLock`] |
+//! | rebuild the indexes of a closed segment | any thread that reads it | `Segment::hold_names` |
+//! | remove segments before the log start | retention | no swap in progress |
+//!
+//! Only segments before the active one of the last checkpoint may be replaced or evicted, because recovery could still cut later ones.
+//! A cleaner holds the lease for a whole round, which can take hours. So the other changes do not need it, and retention never waits for it.
+//!
+//! A thread takes locks in this order, and may skip any:
+//!
+//! 1. the [`Lease`] of one log
+//! 2. `Segment::hold_names`, from the oldest segment on
+//! 3. `SealedFiles::sealing`
+//! 4. the [`WriteLock`] of one log
+//! 5. the changes that the bucket lacks (`Uncopied`), and then the table of all logs
+//! 6. the [state](super::state) of one log
+//! 7. the queues of the threads, and the caches of open files
+//!
+//! The first four are held during I/O, so a network thread never takes them.
+
+use std::{
+    ops::Deref,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::LocalLog;
+use crate::segment::padding::Padding;
+
+#[derive(Default)]
+pub(super) struct SegmentLocks {
+    lease: Mutex<()>,
+    writing: Mutex<Option<Padding>>,
+    is_bypassing: AtomicBool,
+}
+
+/// A log, with the sole right to replace or evict its closed segments.
+pub(crate) struct Lease<'a> {
+    log: &'a Arc<LocalLog>,
+    _held: MutexGuard<'a, ()>,
+}
+
+/// The sole right to write into the files of a log. It guards the padding of the active segment.
+///
+/// The holder must check whether the log is deleted, because nothing would remove files that are written after the deletion.
+pub(crate) type WriteLock<'a> = MutexGuard<'a, Option<Padding>>;
+
+impl LocalLog {
+    pub(crate) fn lease(self: &Arc<Self>) -> Lease<'_> {
+        Lease { log: self, _held: self.locks.lease.lock() }
+    }
+
+    pub(crate) fn try_lease(self: &Arc<Self>) -> Option<Lease<'_>> {
+        Some(Lease { log: self, _held: self.locks.lease.try_lock()? })
+    }
+
+    pub(crate) fn write_lock(&self) -> WriteLock<'_> {
+        self.locks.writing.lock()
+    }
+
+    pub(crate) fn try_write_lock(&self) -> Option<WriteLock<'_>> {
+        self.locks.writing.try_lock()
+    }
+
+    /// Whether a run is on its way past the WAL. Until it is published, no other holder of the write lock may close the active segment.
+    pub(crate) fn is_bypassing(&self) -> bool {
+        self.locks.is_bypassing.load(Ordering::Acquire)
+    }
+
+    /// Only the WAL thread calls this.
+    pub(crate) fn set_bypassing(&self, is_bypassing: bool) {
+        self.locks.is_bypassing.store(is_bypassing, Ordering::Release);
+    }
+}
+
+impl Deref for Lease<'_> {
+    type Target = Arc<LocalLog>;
+
+    fn deref(&self) -> &Self::Target {
+        self.log
+    }
+}
