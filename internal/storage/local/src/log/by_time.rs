@@ -26,9 +26,9 @@ use super::{
     LocalLog, LogFile,
     content::{SegmentError, WRONG_CRC, ends_too_late, header_at},
     readers::Readers,
+    retry::{Attempt, AttemptError, retry},
     seek::Seek,
     tail,
-    unflushed::is_moved,
 };
 use crate::{
     bad_blocks::read_around_bad_blocks,
@@ -42,9 +42,6 @@ use crate::{
         walk::{Found, Walk},
     },
 };
-
-/// How often a search begins again because retention has removed the segments that it read.
-const ATTEMPTS: usize = 4;
 
 impl Readers {
     /// See [`Log::find_by_time`]. May wait for the disk.
@@ -65,7 +62,7 @@ impl Readers {
                     time => (self.find_at_or_after(log, time)?, end),
                 },
             };
-            self.check_segment_ending_at(log, boundary).map(|()| found)
+            Ok(self.check_segment_ending_at(log, boundary).map(|()| found)?)
         })
     }
 
@@ -176,7 +173,7 @@ impl Readers {
         Ok(newest)
     }
 
-    fn find_at_or_after(&self, log: &LocalLog, time: TimestampMs) -> io::Result<Option<FoundRecord>> {
+    fn find_at_or_after(&self, log: &LocalLog, time: TimestampMs) -> Attempt<Option<FoundRecord>> {
         let (mut from, end) = (Offset::ZERO, log.bounds().high_watermark);
         while from < end {
             let (segments, flushed_end);
@@ -189,13 +186,13 @@ impl Readers {
                         Ok(None) => {}
                         // Damage among earlier timestamps does not concern this search.
                         Err(error) if error.kind() == ErrorKind::InvalidData && !reaches_time => {}
-                        found => return found,
+                        found => return Ok(found?),
                     }
                 }
             }
             from = from.max(flushed_end);
             match find_unflushed(log, from, time) {
-                Err(error) if is_moved(&error) && !log.is_deleted() => {}
+                Err(AttemptError::Moved) if !log.is_deleted() => {}
                 found => return found,
             }
         }
@@ -247,7 +244,7 @@ impl Readers {
     }
 
     /// The greatest timestamp of all records from the log start on.
-    fn greatest(&self, log: &LocalLog) -> io::Result<TimestampMs> {
+    fn greatest(&self, log: &LocalLog) -> Attempt<TimestampMs> {
         // The segments come second, so they have all batches that move meanwhile.
         let mut greatest = greatest_unflushed(log)?;
         let (from, segments, _) = segments_from(log, Offset::ZERO);
@@ -421,25 +418,22 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Searches again if retention has removed a segment meanwhile.
-fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> io::Result<T>) -> Result<T, ReadError> {
-    for _ in 0..ATTEMPTS {
+/// Searches again if retention has removed a segment meanwhile, or a signal has interrupted a system call.
+fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> Attempt<T>) -> Result<T, ReadError> {
+    retry("the segments were deleted during the search", || {
         if log.is_deleted() {
-            return Err(ReadError::Deleted);
+            return Err(ReadError::Deleted.into());
         }
-        match search() {
-            Err(error) if error.kind() == ErrorKind::NotFound || is_moved(&error) => {}
-            Err(error) => {
-                let detail = format!("log {}: {error}", log.id()).into();
-                return Err(match error.kind() {
-                    ErrorKind::InvalidData => ReadError::Damaged { offset: log.bounds().log_start, detail },
-                    _ => ReadError::Failed(detail),
-                });
-            }
-            Ok(found) => return Ok(found),
-        }
-    }
-    Err(ReadError::Failed("the segments were deleted during the search".into()))
+        search().map_err(|error| {
+            let AttemptError::Failed(error) = error else { return AttemptError::Moved };
+            let detail = format!("log {}: {error}", log.id()).into();
+            AttemptError::Failed(match error.kind() {
+                ErrorKind::NotFound | ErrorKind::Interrupted => return AttemptError::Moved,
+                ErrorKind::InvalidData => ReadError::Damaged { offset: log.bounds().log_start, detail },
+                _ => ReadError::Failed(detail),
+            })
+        })
+    })
 }
 
 /// The first undeleted offset from `from` on, the segments from there on, and the offset after them.
@@ -453,7 +447,7 @@ fn segments_from(log: &LocalLog, from: Offset) -> (Offset, Vec<Arc<Segment>>, Of
 }
 
 /// Searches the batches that are in no segment.
-fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> io::Result<Option<FoundRecord>> {
+fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> Attempt<Option<FoundRecord>> {
     let too_old = log.view(|view| view.unsorted.filter(|it| it.time < time && from >= view.flushed_end));
     for batch in log.unflushed(too_old.map_or(from, |it| it.end.max(from))) {
         let batch = batch?;
@@ -468,19 +462,19 @@ fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> io::Result
 }
 
 /// The greatest timestamp of the undeleted records that are in no segment. It skips those that move meanwhile.
-fn greatest_unflushed(log: &LocalLog) -> io::Result<TimestampMs> {
+fn greatest_unflushed(log: &LocalLog) -> Attempt<TimestampMs> {
     let (mut greatest, end) = (TimestampMs::NONE, log.bounds().high_watermark);
     loop {
         let from = log.view(|view| view.log_start.max(view.flushed_end));
         let walked = log.unflushed(from).try_for_each(|batch| {
             greatest = greatest.max(match batch? {
                 batch if batch.base >= from => batch.max_timestamp,
-                _ => greatest_in_batch(log, &copy_unflushed(log, from)?, from)?,
+                _ => greatest_in_batch(log, &copy_unflushed(log, from)?, from).map_err(io::Error::from)?,
             });
             Ok(())
         });
         match walked {
-            Err(error) if !is_moved(&error) || log.is_deleted() => return Err(error),
+            Err(error) if !matches!(error, AttemptError::Moved) || log.is_deleted() => return Err(error),
             Err(_) if from < end => {}
             _ => return Ok(greatest),
         }
@@ -547,8 +541,8 @@ fn read_at(file: &dyn DiskFile, at: u64, header: &BatchHeader) -> io::Result<Rec
 }
 
 /// A search must not hold the arena while it waits for the workers, because writers hold them while they wait for the arena.
-fn copy_unflushed(log: &LocalLog, offset: Offset) -> io::Result<RecordBatch> {
-    parse(Bytes::copy_from_slice(&tail::bytes_at(log, offset, 0)?))
+fn copy_unflushed(log: &LocalLog, offset: Offset) -> Attempt<RecordBatch> {
+    Ok(parse(Bytes::copy_from_slice(&tail::bytes_at(log, offset, 0)?))?)
 }
 
 fn parse(bytes: Bytes) -> io::Result<RecordBatch> {

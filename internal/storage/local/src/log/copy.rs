@@ -12,17 +12,15 @@ use super::{
     LocalLog,
     content::{SegmentError, check_crc},
     read::LARGE_BATCH,
+    retry::{Attempt, AttemptError, retry},
     seek::{FoundBatch, Seek},
-    tail::{self, unless_moved},
+    tail,
     view::Location,
 };
 use crate::{
     gate::{Backlog, PIECE},
     segment::{Segment, files::Part},
 };
-
-/// A batch can move from the tail into a sealed file, then into a segment, and then be removed.
-const LOOKUPS_MAX: usize = 4;
 
 /// The content of a log from the wanted offset on.
 pub(crate) enum CopyRead {
@@ -41,81 +39,68 @@ pub(crate) enum CopyRead {
 impl LocalLog {
     /// Reads the first batches of a range that is not empty. Both of its ends must lie between batches.
     pub(crate) fn read_for_copy(&self, offsets: &Range<Offset>) -> Result<CopyRead, ReadError> {
-        for _ in 0..LOOKUPS_MAX {
+        let read = retry("its records keep moving", || {
             let located = self.view(|view| match view.location(offsets.start)? {
                 Location::Segment(at) => Some(Some((view.segments[at].clone(), view.segment_end(at)))),
                 _ => Some(None),
             });
-            let read = match located.filter(|_| !self.is_deleted()) {
-                None => Ok(Some(CopyRead::Gone)),
+            match located.filter(|_| !self.is_deleted()) {
+                None => Ok(CopyRead::Gone),
                 Some(None) => self.copy_unflushed(offsets),
                 Some(Some((segment, end))) => {
                     self.copy_flushed(&segment, &(offsets.start..offsets.end.min(end)))
                 }
-            };
-            if let Some(read) = read.transpose().filter(|_| !self.is_deleted()) {
-                return read;
             }
-        }
-        if self.is_deleted() {
-            Ok(CopyRead::Gone)
-        } else {
-            Err(ReadError::Failed("its records keep moving".into()))
-        }
+        });
+        if self.is_deleted() { Ok(CopyRead::Gone) } else { read }
     }
 
-    /// `None` if the batches have moved meanwhile.
-    fn copy_unflushed(&self, offsets: &Range<Offset>) -> Result<Option<CopyRead>, ReadError> {
-        match tail::read(self, ReadRequest { end: offsets.end, ..ReadRequest::new(offsets.start, PIECE) }) {
-            Err(ReadError::Damaged { .. }) => {
-                Ok(self.after_unflushed(offsets.start)?.map(|next| damaged(offsets, next)))
+    fn copy_unflushed(&self, offsets: &Range<Offset>) -> Attempt<CopyRead, ReadError> {
+        let request = ReadRequest { end: offsets.end, ..ReadRequest::new(offsets.start, PIECE) };
+        match tail::for_consumer(offsets.start, tail::read(self, request)) {
+            Err(AttemptError::Failed(ReadError::Damaged { .. })) => {
+                Ok(damaged(offsets, tail::for_consumer(offsets.start, self.after_unflushed(offsets.start))?))
             }
-            read => Ok(match read?.and_then(|mut read| read.pieces.pop()) {
+            read => match read?.pieces.pop() {
                 // This copies a batch of the arena, which a slow upload must not keep from producers.
                 Some(ReadPiece::Memory(bytes)) => batches_in(offsets, bytes.into()),
-                _ => None,
-            }),
+                _ => Err(AttemptError::Moved),
+            },
         }
     }
 
-    /// The offset of the next batch after a damaged one. `None` if that has moved meanwhile.
-    fn after_unflushed(&self, offset: Offset) -> Result<Option<Offset>, ReadError> {
-        let Some(listed) = self.unflushed(offset).next() else { return Ok(None) };
-        let next = listed.map(|batch| batch.next).or_else(|error| match self.view(|view| view.unsorted) {
+    /// The offset of the next batch after a damaged one.
+    fn after_unflushed(&self, offset: Offset) -> Attempt<Offset> {
+        match self.unflushed(offset).next().unwrap_or(Err(AttemptError::Moved)) {
             // A rebuilt directory lacks the batches of a damaged record.
-            Some(unsorted) if error.kind() == ErrorKind::InvalidData => {
+            Err(AttemptError::Failed(error)) if error.kind() == ErrorKind::InvalidData => {
+                let unsorted = self.view(|view| view.unsorted).ok_or(error)?;
                 let later = self.readers.files.sealed.next_listed(self.id, unsorted, offset)?;
                 Ok(later.map_or(unsorted.end, |batch| batch.base))
             }
-            _ => Err(error),
-        });
-        unless_moved(offset, next)
+            listed => listed.map(|batch| batch.next),
+        }
     }
 
-    /// `None` if the segment has left the log meanwhile.
-    fn copy_flushed(
-        &self,
-        segment: &Arc<Segment>,
-        offsets: &Range<Offset>,
-    ) -> Result<Option<CopyRead>, ReadError> {
+    fn copy_flushed(&self, segment: &Arc<Segment>, offsets: &Range<Offset>) -> Attempt<CopyRead, ReadError> {
         if segment.has_gaps() {
-            return Ok(Some(CopyRead::Gone));
+            return Ok(CopyRead::Gone);
         }
         let error = match self.read_verified(segment, offsets.start) {
-            Ok(bytes) => return Ok(batches_in(offsets, bytes)),
+            Ok(bytes) => return batches_in(offsets, bytes),
             Err(error) => error,
         };
         let (is_listed, log_start) = self.view(|view| (view.end_of(segment).is_some(), view.log_start));
         let next = match &error {
-            _ if !is_listed => return Ok(None),
+            _ if !is_listed => return Err(AttemptError::Moved),
             // Deleted batches can be dropped before they reach their segment.
-            SegmentError::Damaged { .. } if offsets.start < log_start => return Ok(Some(CopyRead::Gone)),
+            SegmentError::Damaged { .. } if offsets.start < log_start => return Ok(CopyRead::Gone),
             SegmentError::Damaged { readable, .. } => Some(readable.unwrap_or(offsets.end)),
             SegmentError::Io(error) if error.kind() == ErrorKind::NotFound => Some(offsets.end),
             _ => None,
         };
         let failure = self.readers.failure(segment, offsets.start, error);
-        next.map(|next| Some(damaged(offsets, next))).ok_or(failure)
+        next.map(|next| damaged(offsets, next)).ok_or(failure.into())
     }
 
     fn read_verified(&self, segment: &Arc<Segment>, offset: Offset) -> Result<Vec<u8>, SegmentError> {
@@ -140,16 +125,17 @@ impl LocalLog {
     }
 }
 
-/// Cuts off the batches after the range. `None` unless the first batch begins the range.
-fn batches_in(offsets: &Range<Offset>, mut bytes: Vec<u8>) -> Option<CopyRead> {
+/// Cuts off the batches after the range. `Moved` unless the first batch begins the range.
+fn batches_in(offsets: &Range<Offset>, mut bytes: Vec<u8>) -> Attempt<CopyRead, ReadError> {
     let (mut len, mut next) = (0, offsets.start);
     while next < offsets.end
-        && let Some(header) = BatchHeader::parse(bytes.get(len..)?).ok().filter(|it| it.base_offset == next)
+        && let Ok(header) = BatchHeader::parse(bytes.get(len..).ok_or(AttemptError::<ReadError>::Moved)?)
+        && header.base_offset == next
     {
         (len, next) = (len + header.length, header.next_offset());
     }
     bytes.truncate(len);
-    (len > 0).then_some(CopyRead::Batches { bytes, next })
+    (len > 0).then_some(CopyRead::Batches { bytes, next }).ok_or(AttemptError::Moved)
 }
 
 fn damaged(offsets: &Range<Offset>, next: Offset) -> CopyRead {

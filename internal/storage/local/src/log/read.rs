@@ -25,6 +25,7 @@ use crate::{
         content::{SegmentError, check_crc},
         epochs::Epochs,
         readers::{Readers, Request},
+        retry::{AttemptError, retry},
         seek::{FoundBatch, SCAN, Seek},
         tail,
         view::{Location, LogView},
@@ -191,27 +192,18 @@ impl Readers {
     }
 
     fn read_once(&self, log: &LocalLog, mut request: ReadRequest) -> Result<Read, ReadError> {
-        // Between the lookup and the read, the records may move or be deleted. Then look them up again.
-        for _ in 0..4 {
-            match self.look_up(log, &mut request)? {
-                Lookup::Read(read) => return Ok(read),
-                Lookup::Wal => {
-                    if let Some(read) = tail::read(log, request)? {
-                        return Ok(read);
-                    }
+        retry("the segment at this offset is missing", || match self.look_up(log, &mut request)? {
+            Lookup::Read(read) => Ok(read),
+            Lookup::Wal => tail::for_consumer(request.offset, tail::read(log, request)),
+            Lookup::Segment(location) => match self.read_segment(log, &location, request, Waiting::Allowed) {
+                Ok(read) => Ok(read),
+                Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                    self.suspect(&location.segment);
+                    Err(AttemptError::Moved)
                 }
-                Lookup::Segment(location) => {
-                    match self.read_segment(log, &location, request, Waiting::Allowed) {
-                        Ok(read) => return Ok(read),
-                        Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
-                            self.suspect(&location.segment)
-                        }
-                        Err(error) => return Err(self.failure(&location.segment, request.offset, error)),
-                    }
-                }
-            }
-        }
-        Err(ReadError::Failed("the segment at this offset is missing".into()))
+                Err(error) => Err(self.failure(&location.segment, request.offset, error).into()),
+            },
+        })
     }
 
     /// Reads from memory if possible. Otherwise returns where the records are. Moves the request past the empty ends of

@@ -13,6 +13,7 @@ use super::{
     large_batches::BatchId,
     read::{LARGE_BATCH, SegmentOrigin},
     readers::Readers,
+    retry::{Attempt, AttemptError},
     seek::Seek,
     tail,
     view::Location,
@@ -52,11 +53,15 @@ impl Readers {
         if let Some(origin) = source.and_then(|source| source.downcast::<SegmentOrigin>().ok()) {
             return self.copy(log, &origin, skip, len);
         }
+        // Unlike `retry`, this loop has no limit: the offset advances, and the flusher may overtake it each time.
         loop {
             match start(log, offset)? {
                 StartPoint::Unflushed => {
-                    if let Some(found) = tail::unless_moved(offset, from_unflushed(log, offset, skip, len))? {
-                        return found.ok_or_else(|| ReadError::OutOfRange { offset, bounds: log.bounds() });
+                    match tail::for_consumer(offset, from_unflushed(log, offset, skip, len)) {
+                        Ok(Some(bytes)) => return Ok(bytes),
+                        Ok(None) => return Err(ReadError::OutOfRange { offset, bounds: log.bounds() }),
+                        Err(AttemptError::Moved) => {}
+                        Err(AttemptError::Failed(error)) => return Err(error),
                     }
                 }
                 StartPoint::Segments(segments, end) => match self.find(&segments, offset, skip)? {
@@ -204,7 +209,7 @@ fn start(log: &LocalLog, offset: Offset) -> Result<StartPoint, ReadError> {
 }
 
 /// `None` if the log ends before the bytes.
-fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> io::Result<Option<Bytes>> {
+fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> Attempt<Option<Bytes>> {
     for batch in log.unflushed(offset) {
         let batch = batch?;
         if skip < batch.len.into() {
@@ -222,9 +227,10 @@ fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> 
 }
 
 /// Reads a range of the batch that begins at `base`, up to the end of that batch.
-fn from_large_unflushed(log: &LocalLog, base: Offset, part: Range<usize>) -> io::Result<Option<Bytes>> {
+fn from_large_unflushed(log: &LocalLog, base: Offset, part: Range<usize>) -> Attempt<Option<Bytes>> {
     let Readers { files, large_batches, .. } = &*log.readers;
-    let entry = log.unflushed_run(base, 0)?.into_iter().next().ok_or(io::ErrorKind::UnexpectedEof)?;
+    let first = log.unflushed_run(base, 0)?.into_iter().next();
+    let entry = first.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
     let id = BatchId { log: log.id, base, crc: entry.crc, len: entry.len as usize };
     let copy_part = |batch: &[u8]| batch.get(part.start..part.end.min(id.len)).map(Bytes::copy_from_slice);
     if let Some(batch) = &entry.bytes {
@@ -240,7 +246,7 @@ fn from_large_unflushed(log: &LocalLog, base: Offset, part: Range<usize>) -> io:
     }
     // Another thread repeats the read of a remote file, so this one must not allocate the whole batch.
     if remote_access::was_refused() {
-        return Err(RemoteError::NotLocal.into());
+        return Err(AttemptError::Failed(RemoteError::NotLocal.into()));
     }
     let batch = tail::bytes_at(log, base, 0)?;
     large_batches.remember(id, &batch);

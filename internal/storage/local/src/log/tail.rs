@@ -9,7 +9,7 @@ use ottla_storage::{BLOCK, DiskFile, Log, Read, ReadError, ReadPiece, ReadReques
 use super::{
     LocalLog,
     content::WRONG_CRC,
-    unflushed::is_moved,
+    retry::{Attempt, AttemptError},
     view::{Location, TailEntry},
     wal_run::{COPY_MAX, check, copy_run},
 };
@@ -26,12 +26,8 @@ use crate::{
 const REMOTE_BLOCK: u64 = 64 << 10;
 const REMOTE_BLOCKS_MAX: usize = 16;
 
-/// Reads from the WAL. `None` if the batches have moved meanwhile.
-pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>, ReadError> {
-    unless_moved(request.offset, try_read(log, request))
-}
-
-fn try_read(log: &LocalLog, request: ReadRequest) -> io::Result<Read> {
+/// Reads from the WAL.
+pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Attempt<Read> {
     // Even a lookup can cost a request to the bucket.
     if request.max_bytes == 0 && !request.at_least_one {
         return Ok(Read {
@@ -61,27 +57,24 @@ fn try_read(log: &LocalLog, request: ReadRequest) -> io::Result<Read> {
 }
 
 /// The batch that holds `offset`, and maybe those after it within `max_bytes`.
-pub(super) fn bytes_at(log: &LocalLog, offset: Offset, max_bytes: usize) -> io::Result<Bytes> {
+pub(super) fn bytes_at(log: &LocalLog, offset: Offset, max_bytes: usize) -> Attempt<Bytes> {
     Ok(read_run(log, &log.unflushed_run(offset, max_bytes.min(COPY_MAX))?)?.0)
 }
 
-/// The result of a read at `offset` for a consumer. `None` if the batches have moved meanwhile.
-pub(super) fn unless_moved<T>(offset: Offset, result: io::Result<T>) -> Result<Option<T>, ReadError> {
-    match result {
-        Ok(read) => Ok(Some(read)),
-        Err(error) if is_moved(&error) => Ok(None),
-        Err(error) if is_damage(&error) => {
-            Err(ReadError::Damaged { offset, detail: error.to_string().into() })
-        }
-        Err(error) => {
-            Err(ReadError::Failed(format!("the write-ahead log at offset {offset}: {error}").into()))
-        }
-    }
+/// The result of a read at `offset` for a consumer.
+pub(super) fn for_consumer<T>(offset: Offset, result: Attempt<T>) -> Attempt<T, ReadError> {
+    result.map_err(|error| match error {
+        AttemptError::Moved => AttemptError::Moved,
+        AttemptError::Failed(error) => AttemptError::Failed(match is_damage(&error) {
+            true => ReadError::Damaged { offset, detail: error.to_string().into() },
+            false => ReadError::Failed(format!("the write-ahead log at offset {offset}: {error}").into()),
+        }),
+    })
 }
 
 /// Reads the batches of a run up to the first one that cannot be read, and returns the offset after them too. Fails if there is none.
-fn read_run(log: &LocalLog, run: &[TailEntry]) -> io::Result<(Bytes, Offset)> {
-    let first = run.first().ok_or(io::ErrorKind::UnexpectedEof)?;
+fn read_run(log: &LocalLog, run: &[TailEntry]) -> Attempt<(Bytes, Offset)> {
+    let first = run.first().ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
     if let (Some(bytes), 1) = (&first.bytes, run.len()) {
         return Ok((bytes.clone(), first.next));
     }
@@ -109,8 +102,8 @@ pub(crate) fn note_flushed_damage(log: &LocalLog, offsets: Range<Offset>) {
 }
 
 /// Makes it known if a batch cannot be read because it is damaged.
-fn note_error(log: &LocalLog, entry: &TailEntry, error: &io::Error) {
-    if is_damage(error) {
+fn note_error(log: &LocalLog, entry: &TailEntry, error: &AttemptError<io::Error>) {
+    if matches!(error, AttemptError::Failed(error) if is_damage(error)) {
         let file = DamagedFile::Wal(entry.wal.number);
         log.readers.damage.found(
             log.id,

@@ -1,7 +1,7 @@
 //! Finds the batches of a log that are in no segment: the unsorted ones, and those of the tail.
 //!
 //! Readers hold no lock. So a batch may move into a segment or be deleted at any time, and its sealed file may then vanish.
-//! Such an error is no damage: [`is_moved`] tells the caller to look the offset up again.
+//! Such an error is no damage: [`AttemptError::Moved`] tells the caller to look the offset up again.
 
 use std::{
     io::{self, ErrorKind},
@@ -13,6 +13,7 @@ use ottla_storage::Log;
 
 use super::{
     LocalLog,
+    retry::{Attempt, AttemptError},
     view::{Location, TailEntry},
     wal_run::open_run,
 };
@@ -21,15 +22,10 @@ use crate::sealed::{directory::SealedBatch, lookup::SealedBatches};
 /// The most batches in one run.
 const BATCHES_MAX: usize = 4096;
 
-/// Whether the wanted batch is in a segment now, or it or its log is deleted.
-pub(crate) fn is_moved(error: &io::Error) -> bool {
-    error.kind() == ErrorKind::Interrupted
-}
-
 impl LocalLog {
     /// The batches from the one that holds `offset` up to the present high watermark. They end after an error. May wait for the
     /// disk, but reads only directories.
-    pub(crate) fn unflushed(&self, mut offset: Offset) -> impl Iterator<Item = io::Result<SealedBatch>> {
+    pub(super) fn unflushed(&self, mut offset: Offset) -> impl Iterator<Item = Attempt<SealedBatch>> {
         let (end, mut sealed) = (self.bounds().high_watermark, None);
         iter::from_fn(move || {
             let batch = (offset < end).then(|| self.unflushed_at(offset, &mut sealed))?;
@@ -39,7 +35,7 @@ impl LocalLog {
     }
 
     /// Opens the batch that holds `offset`, and those after it within `max_bytes` and the limit of files.
-    pub(super) fn unflushed_run(&self, offset: Offset, max_bytes: usize) -> io::Result<Vec<TailEntry>> {
+    pub(super) fn unflushed_run(&self, offset: Offset, max_bytes: usize) -> Attempt<Vec<TailEntry>> {
         let (mut files, mut previous) = (0, None);
         let mut fits = |file: u64| {
             files += usize::from(previous.replace(file) != Some(file));
@@ -48,7 +44,7 @@ impl LocalLog {
         let (mut run, unsorted) = self.view(|view| match view.location(offset) {
             Some(Location::Tail(first)) => Ok((view.run_from(first, max_bytes, BATCHES_MAX), None)),
             Some(Location::Sealed(unsorted)) => Ok((Vec::new(), Some(unsorted))),
-            _ => Err(moved()),
+            _ => Err(AttemptError::<io::Error>::Moved),
         })?;
         let Some(mut unsorted) = unsorted else {
             run.retain(|entry| fits(entry.wal.header.sequence));
@@ -69,14 +65,14 @@ impl LocalLog {
     }
 
     /// Replaces the error of a read at `offset` if the log no longer needs the file.
-    pub(super) fn moved_or(&self, offset: Offset, error: io::Error) -> io::Error {
+    pub(super) fn moved_or(&self, offset: Offset, error: io::Error) -> AttemptError<io::Error> {
         match self.is_deleted() || self.view(|view| offset < view.flushed_end) {
-            true => moved(),
-            // Callers would try again after these kinds.
-            false if is_moved(&error) || error.kind() == ErrorKind::NotFound => {
-                io::Error::other(format!("cannot read a sealed file: {error}"))
+            true => AttemptError::Moved,
+            // A search by time would try again after these kinds.
+            false if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Interrupted) => {
+                io::Error::other(format!("cannot read a sealed file: {error}")).into()
             }
-            false => error,
+            false => error.into(),
         }
     }
 
@@ -85,26 +81,22 @@ impl LocalLog {
         &'a self,
         offset: Offset,
         sealed: &mut Option<SealedBatches<'a>>,
-    ) -> io::Result<SealedBatch> {
+    ) -> Attempt<SealedBatch> {
         loop {
             if let Some(batch) = sealed.as_mut().and_then(Iterator::next) {
                 return batch.map_err(|error| self.moved_or(offset, error));
             }
-            let in_tail = self.view(|view| match view.location(offset) {
+            let in_tail: Attempt<_> = self.view(|view| match view.location(offset) {
                 Some(Location::Tail(at)) => Ok(Some(view.tail[at].to_sealed(self.id))),
                 Some(Location::Sealed(unsorted)) => {
                     *sealed = Some(self.readers.files.sealed.batches(self.id, unsorted, offset));
                     Ok(None)
                 }
-                _ => Err(moved()),
+                _ => Err(AttemptError::Moved),
             });
             if let Some(batch) = in_tail? {
                 return Ok(batch);
             }
         }
     }
-}
-
-fn moved() -> io::Error {
-    io::Error::new(ErrorKind::Interrupted, "the records have left the write-ahead log")
 }
