@@ -72,6 +72,8 @@ mod parts;
 pub mod renewal;
 mod running;
 mod secured_data;
+#[cfg(test)]
+mod send_futures;
 mod server;
 mod storage;
 mod temporary;

@@ -208,8 +208,6 @@ async fn run(
 #[cfg(test)]
 mod old_programs;
 #[cfg(test)]
-mod send_futures;
-#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod token_tests;
