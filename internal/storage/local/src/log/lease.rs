@@ -2,12 +2,14 @@
 //!
 //! | change | who makes it | what it needs |
 //! |---|---|---|
-//! | replace closed segments | a cleaner, to compact them; retention, to shorten one | the [`Lease`] |
-//! | evict closed segments to the bucket | retention | the [`Lease`] |
+//! | replace closed segments | a cleaner, to compact them; retention, to shorten one | the [`Lease`]; for a moment also their names and the [`WriteLock`] |
+//! | evict closed segments to the bucket | retention | the [`Lease`] and their names |
 //! | append, close or begin a segment | the flusher, a bypass thread, a cleaner, retention | the [`WriteLock`] |
-//! | heal bytes in place | the scrubber, the bucket's copier | the [`WriteLock`] |
-//! | rebuild the indexes of a closed segment | any thread that reads it | `Segment::hold_names` |
+//! | publish a run that has bypassed the WAL | the WAL thread | [`LocalLog::is_bypassing`] |
+//! | heal bytes in place | the scrubber, the bucket's copier | the segment's names to open it, and the [`WriteLock`] to write |
+//! | rebuild the indexes of a closed segment | a reader thread, the bucket's copier | its names |
 //! | remove segments before the log start | retention | no swap in progress |
+//! | remove the files of a deleted log | the remover | a wait for the [`WriteLock`] |
 //!
 //! Only segments before the active one of the last checkpoint may be replaced or evicted, because recovery could still cut later ones.
 //! A cleaner holds the lease for a whole round, which can take hours. So the other changes do not need it, and retention never waits for it.
@@ -15,7 +17,7 @@
 //! A thread takes locks in this order, and may skip any:
 //!
 //! 1. the [`Lease`] of one log
-//! 2. `Segment::hold_names`, from the oldest segment on
+//! 2. the names of segments (`Segment::hold_names`), from the oldest segment on
 //! 3. `SealedFiles::sealing`
 //! 4. the [`WriteLock`] of one log
 //! 5. the changes that the bucket lacks (`Uncopied`), and then the table of all logs

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A transition checks its arguments before it changes anything, and the [invariants](super::invariants) afterwards. Its parameters
-//! show which of the [locks](super::lease) it needs. It drops batches only after it has unlocked the state. There is no I/O here.
+//! show which of the [locks](super::lease) it needs. Entries that leave the tail are dropped after the state is unlocked.
+//! There is no I/O here.
 
 use std::{sync::Arc, time::Duration};
 
