@@ -71,6 +71,7 @@ mod segment;
 mod segment_sizes;
 mod space;
 mod state;
+mod stopping;
 mod store;
 mod system;
 mod topic_list;

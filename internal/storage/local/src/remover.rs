@@ -148,12 +148,12 @@ impl Removals {
 
     /// Whether the disk has enough free bytes. If only removed files are in the way, hurries the remover, and waits for at
     /// most [`SPACE_PAUSES`] calls of `pause`. `space` returns the free bytes and the size; `wanted` gets the size.
-    pub(crate) fn make_space(
+    pub(crate) fn make_space<E: From<io::Error>>(
         &self,
         wanted: impl Fn(u64) -> u64,
-        mut pause: impl FnMut() -> io::Result<()>,
+        mut pause: impl FnMut() -> Result<(), E>,
         space: impl Fn() -> io::Result<(u64, u64)>,
-    ) -> io::Result<bool> {
+    ) -> Result<bool, E> {
         // In this order, bytes that are freed meanwhile are not missed.
         let (unfreed, (mut free, size)) = (self.unfreed_bytes(), space()?);
         let wanted = wanted(size);

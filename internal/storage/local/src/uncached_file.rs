@@ -17,7 +17,7 @@ use crate::{arena::Piece, bad_blocks::read_around_bad_blocks};
 /// The most bytes of one read. A commit of the WAL may have to wait for it.
 const WINDOW: u64 = 128 << 10;
 
-/// Waits until this many bytes may be read. Fails with `Interrupted` when the store stops.
+/// Waits until this many bytes may be read. Fails with `Stopping` when the store stops.
 pub(crate) type Pace<'a> = &'a dyn Fn(usize) -> io::Result<()>;
 
 /// Gets the length of each read before it begins. It may wait, or end the reading with an error.

@@ -33,11 +33,12 @@ use std::{
 
 use ottla_records::LogId;
 use ottla_storage::{
-    Clock, Log, Random, StorageMetrics, TimeJudge,
+    Clock, Log, Random, StorageMetrics, SyncError, TimeJudge,
     compaction::CompactionNeed,
     conditions::{Case, Conditions, causes::COMPACTION_FAILS},
 };
 use parking_lot::Mutex;
+use thiserror::Error;
 
 use self::team::Failure;
 pub(crate) use self::{pacer::Pacer, plan::Closed, team::CleanerTeam};
@@ -57,6 +58,29 @@ use crate::{
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
 /// Passes grow longer if the cleaner falls behind. After this time, it hardly waits at the gate.
 const LONG_PASS: Duration = Duration::from_secs(60);
+
+/// Why a round, or the shortening of a segment, ended early.
+#[derive(Debug, Error)]
+pub(crate) enum CleanError {
+    #[error("the store is stopping")]
+    Stopping,
+    /// The log is deleted, or its segments or its start are not as planned.
+    #[error("the log has changed")]
+    LogChanged,
+    #[error("the log is no longer compacted")]
+    NotCompacted,
+    /// Another thread has the lease, or a transaction is open. Only shortening ends this way.
+    #[error("resource busy")]
+    Busy,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl From<SyncError> for CleanError {
+    fn from(error: SyncError) -> Self {
+        Self::Io(error.into())
+    }
+}
 
 /// A cleaner thread, or the cleaner of the retention thread.
 pub(crate) struct Cleaner {
@@ -114,9 +138,11 @@ impl Cleaner {
                 failed.remove(&log.id());
                 match visited {
                     Ok(until_next) => pause = pause.min(until_next),
-                    Err(error) if error.kind() == ErrorKind::Interrupted || log.is_deleted() => {}
+                    Err(CleanError::Stopping | CleanError::LogChanged | CleanError::NotCompacted) => {}
+                    Err(_) if log.is_deleted() => {}
                     // Retention has removed a segment. The log start may have moved long before that.
-                    Err(error) if error.kind() == ErrorKind::NotFound && first_segment() != first_before => {}
+                    Err(CleanError::Io(error))
+                        if error.kind() == ErrorKind::NotFound && first_segment() != first_before => {}
                     Err(error) => {
                         let case = Case::of_log(&log.name(), &error);
                         self.conditions.raise(&COMPACTION_FAILS, case.clone());
@@ -132,7 +158,7 @@ impl Cleaner {
     }
 
     /// Waits until this many bytes may be read or written. Retention must keep up with producers, so only the stop affects it.
-    fn allow(&self, bytes: usize) -> io::Result<()> {
+    fn allow(&self, bytes: usize) -> Result<(), CleanError> {
         if self.number.is_some() { self.pacer.allow(bytes) } else { self.pacer.sleep(Duration::ZERO) }
     }
 
@@ -150,7 +176,7 @@ impl Cleaner {
     }
 
     /// Runs a round if one is due, and returns the time until the next visit.
-    fn visit(&mut self, log: &Arc<LocalLog>) -> io::Result<Duration> {
+    fn visit(&mut self, log: &Arc<LocalLog>) -> Result<Duration, CleanError> {
         let Some(compaction) = log.settings().compaction else { return Ok(Duration::MAX) };
         let log = &log.lease();
         // A round needs all segments, so it waits for their download.

@@ -9,7 +9,7 @@ use std::{
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{Access, DiskFile, FileKind, LogSettings};
 
-use super::Cleaner;
+use super::{CleanError, Cleaner};
 use crate::{
     gate::PIECE,
     segment::{
@@ -51,7 +51,7 @@ impl<'a> Output<'a> {
         log: LogId,
         base: Offset,
         settings: &'a LogSettings,
-    ) -> io::Result<Self> {
+    ) -> Result<Self, CleanError> {
         check_space(cleaner)?;
         // After a kill, the end of the previous swap may not be durable. A start would then take these files for its own.
         cleaner.files.disk().sync_dir(&cleaner.files.dir(log)).inspect_err(|error| {
@@ -77,7 +77,7 @@ impl<'a> Output<'a> {
         self.reached.len
     }
 
-    pub(super) fn append(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn append(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> Result<(), CleanError> {
         // The offset index lists every batch. Only the time index follows `index.interval.bytes`.
         if let Some(entry) = self.seal.add(self.reached.base, self.reached.len, header) {
             self.offsets.pending.extend_from_slice(&entry);
@@ -93,7 +93,7 @@ impl<'a> Output<'a> {
     }
 
     /// Makes the files durable. `epoch` is that of the last replaced batch.
-    pub(super) fn finish(mut self, cleaned: Cleaned, epoch: LeaderEpoch) -> io::Result<Segment> {
+    pub(super) fn finish(mut self, cleaned: Cleaned, epoch: LeaderEpoch) -> Result<Segment, CleanError> {
         // Without this batch, a consumer could not get past the removed records at the end.
         if cleaned.records_end < cleaned.end {
             let offsets = i32::try_from(cleaned.end.0 - cleaned.records_end.0).map_err(io::Error::other)?;
@@ -129,7 +129,7 @@ impl<'a> Output<'a> {
     }
 
     /// Sends a piece to the disk as soon as the previous one has arrived. During a turn, it also waits for this one.
-    fn write_piece(&mut self) -> io::Result<()> {
+    fn write_piece(&mut self) -> Result<(), CleanError> {
         self.cleaner.allow(PIECE)?;
         check_space(self.cleaner)?;
         self.count_copy();
@@ -166,12 +166,12 @@ impl NewFile {
     }
 }
 
-fn check_space(Cleaner { files, removals, pacer, number, .. }: &Cleaner) -> io::Result<()> {
+fn check_space(Cleaner { files, removals, pacer, number, .. }: &Cleaner) -> Result<(), CleanError> {
     // Retention only copies when the disk is nearly full, so it leaves less.
     let parts = if number.is_some() { 1 } else { 8 };
     let space = || files.disk().space(files.root());
     if !removals.make_space(|size| FREE_MIN.min(size / 16) / parts, || pacer.sleep(SPACE_PAUSE), space)? {
-        return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment"));
+        return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment").into());
     }
     Ok(())
 }

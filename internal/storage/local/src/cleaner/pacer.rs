@@ -1,9 +1,11 @@
 //! When the cleaner works: its pauses, its limit of bytes per second, and its stop.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use ottla_storage::{CleanerPace, Clock};
 use parking_lot::{Condvar, Mutex};
+
+use super::CleanError;
 
 /// The cleaners wait here. A new pace or the stop wakes them.
 pub(crate) struct Pacer {
@@ -53,17 +55,17 @@ impl Pacer {
         Some(pace)
     }
 
-    /// Waits for at most this long. Fails with `Interrupted` after the stop.
-    pub(crate) fn sleep(&self, time: Duration) -> io::Result<()> {
+    /// Waits for at most this long. Fails with `Stopping` after the stop.
+    pub(crate) fn sleep(&self, time: Duration) -> Result<(), CleanError> {
         let mut state = self.state.lock();
         self.changed.wait_while_for(&mut state, |state| !state.is_stopped, time);
-        if state.is_stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+        if state.is_stopped { Err(CleanError::Stopping) } else { Ok(()) }
     }
 
-    /// Waits until this many bytes may be read or written. Fails with `Interrupted` after the stop.
-    pub(super) fn allow(&self, bytes: usize) -> io::Result<()> {
+    /// Waits until this many bytes may be read or written. Fails with `Stopping` after the stop.
+    pub(super) fn allow(&self, bytes: usize) -> Result<(), CleanError> {
         let mut state = self.state.lock();
-        let pace = state.pace.filter(|_| !state.is_stopped).ok_or(io::ErrorKind::Interrupted)?;
+        let pace = state.pace.filter(|_| !state.is_stopped).ok_or(CleanError::Stopping)?;
         let now = self.clock.monotonic();
         state.last = now.max(state.last + pace.time_for(bytes));
         let wait = state.last - now;

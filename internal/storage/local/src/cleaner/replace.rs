@@ -8,7 +8,7 @@ use std::{
 use ottla_records::Offset;
 use ottla_storage::Log;
 
-use super::Cleaner;
+use super::{CleanError, Cleaner};
 use crate::{
     full_disk::is_full,
     log::Lease,
@@ -24,14 +24,19 @@ impl Cleaner {
         &self,
         log: &Lease<'_>,
         base: Offset,
-        written: io::Result<Replacement>,
-    ) -> io::Result<u64> {
+        written: Result<Replacement, CleanError>,
+    ) -> Result<u64, CleanError> {
         let replaced = self.commit(log, base, written);
         self.removals.set_copy_bytes(log.id(), 0);
         replaced
     }
 
-    fn commit(&self, log: &Lease<'_>, base: Offset, written: io::Result<Replacement>) -> io::Result<u64> {
+    fn commit(
+        &self,
+        log: &Lease<'_>,
+        base: Offset,
+        written: Result<Replacement, CleanError>,
+    ) -> Result<u64, CleanError> {
         let Self { files, faults, retention, .. } = self;
         let prepared = written.and_then(|(old, new)| Ok((self.claim(log, &old)?, old, new)));
         // If the new files stay, the next attempt or the next start removes them.
@@ -59,7 +64,7 @@ impl Cleaner {
     }
 
     /// Opens the files of the old segments, and keeps retention away from them. Fails if they must not be replaced any more.
-    fn claim(&self, log: &Lease<'_>, old: &[Arc<Segment>]) -> io::Result<Vec<OpenParts>> {
+    fn claim(&self, log: &Lease<'_>, old: &[Arc<Segment>]) -> Result<Vec<OpenParts>, CleanError> {
         let open = |segment: &Arc<Segment>| {
             // A base in the bucket may still need the aborted transactions.
             let has_aborted = log.view(|view| view.transactions.index(segment.base()).is_some());
@@ -72,7 +77,7 @@ impl Cleaner {
                 .collect()
         };
         let open = old.iter().map(open).collect::<io::Result<_>>()?;
-        if log.state.begin_swap(log, old) { Ok(open) } else { Err(ErrorKind::Interrupted.into()) }
+        if log.state.begin_swap(log, old) { Ok(open) } else { Err(CleanError::LogChanged) }
     }
 
     /// Completes a committed swap.

@@ -19,7 +19,7 @@ use ottla_storage::{
 };
 
 use super::{
-    Cleaner,
+    CleanError, Cleaner,
     output::Output,
     plan::{Closed, LogPlan},
     replace::Replacement,
@@ -58,7 +58,7 @@ impl Cleaner {
         plan: LogPlan,
         dirty: Range<Offset>,
         now: WallTime,
-    ) -> io::Result<bool> {
+    ) -> Result<bool, CleanError> {
         let mut share = self.team.share();
         let began = self.clock.monotonic();
         let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
@@ -72,7 +72,8 @@ impl Cleaner {
             {
                 // The segments before an unreadable one can still be cleaned.
                 drop((keys, loan, filter, share));
-                if start < base && error.kind() == ErrorKind::InvalidData {
+                if start < base && matches!(&error, CleanError::Io(it) if it.kind() == ErrorKind::InvalidData)
+                {
                     self.clean(log, plan, start..base, now)?;
                 }
                 return Err(error);
@@ -112,7 +113,7 @@ impl Cleaner {
     }
 
     /// Borrows memory from the arena. If that is well filled, a sudden loan would stop the producers until all logs are flushed.
-    fn borrow(&self, bytes: usize) -> io::Result<Vec<Loan>> {
+    fn borrow(&self, bytes: usize) -> Result<Vec<Loan>, CleanError> {
         let mut loans = Vec::new();
         for lent in (0..bytes).step_by(LOAN_STEP) {
             let is_tight = self.arena.held() + (bytes - lent) > self.arena.limit() / 2;
@@ -130,7 +131,7 @@ impl Cleaner {
         closed: &Closed,
         keys: &mut KeyMap,
         filter: &mut RecordFilter,
-    ) -> io::Result<()> {
+    ) -> Result<(), CleanError> {
         let mut source = Source::open(self, log, closed)?;
         while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
             keys.add(&batch, filter).map_err(unreadable)?;
@@ -143,7 +144,7 @@ impl Cleaner {
 
 impl Rewrite<'_> {
     /// Compacts the next segments into a new one.
-    fn write(&mut self, base: Offset) -> io::Result<Replacement> {
+    fn write(&mut self, base: Offset) -> Result<Replacement, CleanError> {
         let settings = &self.settings;
         let mut output = Output::create(self.cleaner, self.log.id(), base, settings)?;
         let (mut old, mut cleaned, mut epoch) = (Vec::new(), Cleaned::unknown(base, base), LeaderEpoch(0));
@@ -174,7 +175,7 @@ impl Rewrite<'_> {
             old.push(closed.segment.clone());
         }
         let new = output.finish(cleaned, epoch)?;
-        if self.log.is_compacted() { Ok((old, new)) } else { Err(ErrorKind::Interrupted.into()) }
+        if self.log.is_compacted() { Ok((old, new)) } else { Err(CleanError::NotCompacted) }
     }
 }
 

@@ -6,7 +6,7 @@ use ottla_records::Offset;
 use ottla_storage::{DiskFile, Log};
 
 use super::{
-    Cleaner,
+    CleanError, Cleaner,
     output::Output,
     plan::Closed,
     source::{Cut, Source},
@@ -50,12 +50,12 @@ impl Cleaner {
     }
 
     /// Frees the bytes before the cut. The log start must have reached it durably.
-    pub(crate) fn shorten(&self, log: &Lease<'_>, closed: &Closed, cut: Cut) -> io::Result<()> {
+    pub(crate) fn shorten(&self, log: &Lease<'_>, closed: &Closed, cut: Cut) -> Result<(), CleanError> {
         let written = self.copy_end(log, closed, cut).map(|new| (vec![closed.segment.clone()], new));
         self.replace(log, closed.segment.base(), written).map(drop)
     }
 
-    fn copy_end(&self, log: &LocalLog, closed: &Closed, cut: Cut) -> io::Result<Segment> {
+    fn copy_end(&self, log: &LocalLog, closed: &Closed, cut: Cut) -> Result<Segment, CleanError> {
         let (settings, base) = (log.settings(), closed.segment.base());
         let mut cleaned = Cleaned {
             records_end: base,

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, RecordBatch, batch::HEADER_SIZE};
 use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError, compaction::BatchVisibility};
 
-use super::{Cleaner, plan::Closed};
+use super::{CleanError, Cleaner, plan::Closed};
 use crate::{
     arena::Loan,
     log::{LocalLog, LogFile},
@@ -80,7 +80,7 @@ impl<'a> Source<'a> {
     }
 
     /// The next batch; `None` at the end.
-    pub(super) fn next(&mut self) -> io::Result<Option<RecordBatch>> {
+    pub(super) fn next(&mut self) -> Result<Option<RecordBatch>, CleanError> {
         while self.at < self.closed.segment.len() {
             let batch = self.read()?;
             let header = batch.header();
@@ -98,7 +98,7 @@ impl<'a> Source<'a> {
         if self.next == self.closed.end { Ok(None) } else { Err(self.damaged(&"records are missing")) }
     }
 
-    fn read(&mut self) -> io::Result<RecordBatch> {
+    fn read(&mut self) -> Result<RecordBatch, CleanError> {
         self.fill(HEADER_SIZE)?;
         let header = BatchHeader::parse(&self.buffer).map_err(|error| self.damaged(&error))?;
         if !may_follow(self.next, header.base_offset, self.closed.segment.has_gaps())
@@ -126,11 +126,11 @@ impl<'a> Source<'a> {
     }
 
     /// Reads until the buffer has `len` bytes.
-    fn fill(&mut self, len: usize) -> io::Result<()> {
+    fn fill(&mut self, len: usize) -> Result<(), CleanError> {
         let have = self.buffer.len();
         if have < len {
             if self.log.is_deleted() {
-                return Err(ErrorKind::Interrupted.into());
+                return Err(CleanError::LogChanged);
             }
             self.buffer.resize(len.max(WINDOW.min((self.closed.segment.len() - self.at) as usize)), 0);
             self.cleaner.allow(self.buffer.len() - have)?;
@@ -142,26 +142,26 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    fn search_aborted(&mut self, from: Offset) -> io::Result<()> {
+    fn search_aborted(&mut self, from: Offset) -> Result<(), CleanError> {
         let mut search = AbortedSearch::new(from..self.closed.end, ABORTED_AT_ONCE);
         let indexes = self.log.view(|view| view.search_aborted(&mut search));
         let search =
             self.cleaner.readers.find_aborted(self.log, &indexes, search).map_err(|error| match error {
-                ReadError::OutOfRange { .. } => ErrorKind::Interrupted.into(),
-                error => io::Error::other(error),
+                ReadError::OutOfRange { .. } => CleanError::LogChanged,
+                error => io::Error::other(error).into(),
             })?;
         self.searched = search.range().end;
         self.visibility = BatchVisibility::new(self.log_start, search.into_found());
         Ok(())
     }
 
-    fn damaged(&self, what: &dyn Display) -> io::Error {
+    fn damaged(&self, what: &dyn Display) -> CleanError {
         self.file.suspect();
         let (name, log, at) = (file_name(self.closed.segment.base(), Part::Log), self.log.id(), self.at);
-        io::Error::new(
+        CleanError::Io(io::Error::new(
             ErrorKind::InvalidData,
             format!("{name} of log {log} is damaged at position {at}: {what}; run `ottla storage check`"),
-        )
+        ))
     }
 }
 

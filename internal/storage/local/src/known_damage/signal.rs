@@ -1,8 +1,10 @@
 //! The scrubber's waits, which other threads can end.
 
-use std::{io, time::Duration};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+
+use crate::stopping::Stopping;
 
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
@@ -27,11 +29,10 @@ impl Signal {
         self.changed.notify_all();
     }
 
-    /// Fails with `Interrupted` after the stop.
-    pub(crate) fn sleep(&self, time: Duration) -> io::Result<()> {
+    pub(crate) fn sleep(&self, time: Duration) -> Result<(), Stopping> {
         let mut flags = self.flags.lock();
         self.changed.wait_while_for(&mut flags, |flags| !flags.is_stopped, time);
-        if flags.is_stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+        if flags.is_stopped { Err(Stopping) } else { Ok(()) }
     }
 
     /// Returns `false` after the stop.

@@ -25,6 +25,7 @@ use crate::{
     sealed,
     segment::files::{Part, SegmentFiles},
     state::catalog::{CatalogFile, FileId, FileName},
+    stopping::Stopping,
 };
 
 const TICK: Duration = Duration::from_secs(1);
@@ -181,9 +182,7 @@ impl Downloader {
             match self.download(row, &new).inspect_err(|_| drop(self.remote.disk.local.remove_file(&new))) {
                 Ok(()) => done.push((*row).clone()),
                 Err(error)
-                    if is_full(&error)
-                        || error.kind() == ErrorKind::Interrupted
-                        || RemoteError::is_outage(&error) =>
+                    if is_full(&error) || Stopping::is_cause_of(&error) || RemoteError::is_outage(&error) =>
                 {
                     result = Err(error);
                     break;

@@ -14,7 +14,7 @@ use ottla_storage::Log;
 
 use super::{Retention, SETTING};
 use crate::{
-    cleaner::Closed,
+    cleaner::{CleanError, Closed},
     full_disk::is_full,
     log::{Lease, LocalLog},
     segment::Segment,
@@ -43,8 +43,8 @@ impl Retention {
             match self.shorten(&large, &mut pauses) {
                 Ok(()) => {}
                 Err(_) if large.log.is_deleted() => {}
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) if error.kind() == ErrorKind::ResourceBusy && self.can_wait() => continue,
+                Err(CleanError::Stopping | CleanError::LogChanged) => continue,
+                Err(CleanError::Busy) if self.can_wait() => continue,
                 Err(error) => {
                     let (name, base) = (large.log.name(), large.segment.base());
                     tracing::info!(
@@ -62,41 +62,41 @@ impl Retention {
         files.disk().space(files.root()).is_ok_and(|(free, size)| free > size / FREE_PARTS)
     }
 
-    fn shorten(&self, large: &LargeSegment, pauses: &mut Range<u32>) -> io::Result<()> {
+    fn shorten(&self, large: &LargeSegment, pauses: &mut Range<u32>) -> Result<(), CleanError> {
         let LargeSegment { log, segment, kept_bytes } = large;
-        let log = &log.try_lease().ok_or(ErrorKind::ResourceBusy)?;
-        let end = log.view(|view| view.end_of(segment)).ok_or(ErrorKind::Interrupted)?;
+        let log = &log.try_lease().ok_or(CleanError::Busy)?;
+        let end = log.view(|view| view.end_of(segment)).ok_or(CleanError::LogChanged)?;
         if log.view(|view| view.active.is_none_or(|active| active.base < end)) {
-            return Err(io::Error::other("the next segment cannot be created"));
+            return Err(io::Error::other("the next segment cannot be created").into());
         }
         // Recovery could still truncate the segments that are newer than the last checkpoint.
         while log.view(|view| view.checkpointed_segment) < Some(end) && !log.is_deleted() {
-            pauses.next().ok_or(ErrorKind::TimedOut)?;
+            pauses.next().ok_or(io::Error::from(ErrorKind::TimedOut))?;
             self.flush_queue.want_checkpoint(log);
             self.cleaner.pacer.sleep(CHECKPOINT_PAUSE)?;
         }
         // A cleaned segment must have no records that may still be aborted.
         if log.bounds().last_stable < end {
-            return Err(ErrorKind::ResourceBusy.into());
+            return Err(CleanError::Busy);
         }
         let closed = Closed { segment: segment.clone(), end };
         match self.keep_end(log, &closed, *kept_bytes) {
             // Producers have taken the space meanwhile.
-            Err(error) if is_full(&error) => self.keep_end(log, &closed, kept_bytes / 4),
+            Err(CleanError::Io(error)) if is_full(&error) => self.keep_end(log, &closed, kept_bytes / 4),
             done => done,
         }
     }
 
-    fn keep_end(&self, log: &Lease<'_>, closed: &Closed, kept_bytes: u64) -> io::Result<()> {
+    fn keep_end(&self, log: &Lease<'_>, closed: &Closed, kept_bytes: u64) -> Result<(), CleanError> {
         let cut = self.cleaner.find_cut(&closed.segment, kept_bytes)?;
         if !(closed.segment.base()..closed.end).contains(&cut.offset) {
-            return Err(ErrorKind::InvalidData.into());
+            return Err(CleanError::Io(ErrorKind::InvalidData.into()));
         }
         if log.bounds().log_start < cut.offset {
             self.finish(vec![self.move_log_start(Arc::clone(log), cut.offset, SETTING)]);
         }
         if log.bounds().log_start < cut.offset {
-            return Err(ErrorKind::Interrupted.into());
+            return Err(CleanError::LogChanged);
         }
         // Cleaned segments must come first in their log.
         self.remove_segments(log);

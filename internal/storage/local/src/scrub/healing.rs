@@ -1,6 +1,6 @@
 //! Lets the bucket replace the damage that readers, the flusher or the scrubber have found.
 
-use std::io::{self, ErrorKind};
+use std::io;
 
 use ottla_records::{LogId, Offset};
 
@@ -11,6 +11,7 @@ use crate::{
     remote::{RemoteError, RemoteFiles},
     sealed::FileName,
     segment::files::Part,
+    stopping::Stopping,
 };
 
 impl Scrubber {
@@ -66,11 +67,8 @@ impl Scrubber {
                 .and_then(|log| Some(remote.heal_segment(&self.files, &log, &*log.segment_at(base)?, part))),
         };
         let has_changed = match healed.unwrap_or(Ok(false)) {
-            Err(error)
-                if error.kind() == ErrorKind::Interrupted
-                    || is_full(&error)
-                    || RemoteError::is_outage(&error) =>
-            {
+            Err(error) if Stopping::is_cause_of(&error) => return Err(error),
+            Err(error) if is_full(&error) || RemoteError::is_outage(&error) => {
                 return Err(io::Error::new(
                     error.kind(),
                     format!("cannot heal it from the bucket yet: {error}"),

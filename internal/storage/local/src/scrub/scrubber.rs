@@ -4,8 +4,7 @@
 //! because an error of the disk can pass. No error here stops the store.
 
 use std::{
-    io::{self, ErrorKind},
-    mem,
+    io, mem,
     path::PathBuf,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -31,6 +30,7 @@ use crate::{
         Segment,
         files::{Part, SegmentFiles},
     },
+    stopping::Stopping,
     system::system,
     uncached_file::{BeforeRead, UncachedFile},
     wal::{durable_end::DurableEnd, inbox::WalInbox},
@@ -151,12 +151,11 @@ impl Scrubber {
         }
     }
 
-    /// Reports an error that does not show damage, such as a missing permission. Returns whether the file was read, and fails
-    /// only when the store stops.
-    fn note_read(&self, file: &str, result: io::Result<()>) -> io::Result<bool> {
+    /// Reports an error that does not show damage, such as a missing permission. Returns whether the file was read.
+    fn note_read(&self, file: &str, result: io::Result<()>) -> Result<bool, Stopping> {
         match &result {
             Ok(()) => self.conditions.clear(&UNREADABLE, file),
-            Err(error) if error.kind() == ErrorKind::Interrupted => return Err(error.kind().into()),
+            Err(error) if Stopping::is_cause_of(error) => return Err(Stopping),
             Err(error) => self.conditions.raise(&UNREADABLE, Case::new(file, error)),
         }
         Ok(result.is_ok())
@@ -183,10 +182,10 @@ impl Scrubber {
         let (id, base) = (log.id(), segment.base());
         let open = |part| -> io::Result<Arc<dyn DiskFile>> {
             let (log, segment, pace) = (log.clone(), segment.clone(), self.pace(rate));
-            // An open file would keep the space of a deleted segment.
+            // An open file would keep the space of a deleted segment. The second check below discards this error.
             let before_read = Box::new(move |bytes| match is_current(&log, &segment) {
                 true => pace(bytes),
-                false => Err(ErrorKind::Interrupted.into()),
+                false => Err(io::Error::other("the segment is gone")),
             });
             let path = self.files.path(id, base, part);
             Ok(Arc::new(UncachedFile::open(self.files.disk().as_ref(), &path, before_read)?))
@@ -216,8 +215,8 @@ impl Rounds {
         self.save(true);
     }
 
-    /// Does all work that is due. Like the functions below, this fails only when the store stops.
-    fn work(&mut self, first_round: Duration) -> io::Result<()> {
+    /// Does all work that is due.
+    fn work(&mut self, first_round: Duration) -> Result<(), Stopping> {
         self.examine_suspects()?;
         let clock = &self.scrubber.clock;
         let Some(interval) = self.scrubber.interval.filter(|_| clock.monotonic() >= first_round) else {
@@ -234,7 +233,7 @@ impl Rounds {
         self.progress.next.map_or(Ok(()), |next| self.scrub_records(next, interval))
     }
 
-    fn scrub_small_files(&mut self) -> io::Result<()> {
+    fn scrub_small_files(&mut self) -> Result<(), Stopping> {
         let Self { scrubber, rate, .. } = &*self;
         scrubber.state.is_checkpoint_due.store(true, Ordering::Release);
         let is_wal_read = scrubber.note_read(WAL, scrubber.scrub_wal(*rate))?;
@@ -244,7 +243,11 @@ impl Rounds {
     }
 
     /// Continues the round to its end.
-    fn scrub_records(&mut self, (first, offset): (LogId, Offset), interval: Duration) -> io::Result<()> {
+    fn scrub_records(
+        &mut self,
+        (first, offset): (LogId, Offset),
+        interval: Duration,
+    ) -> Result<(), Stopping> {
         let logs = self.scrubber.sorted_logs();
         // The pauses take half of the interval. The rest is for the reads themselves, and for new records.
         let in_segments = logs.iter().map(|log| log.view(|view| view.local_segment_bytes()));
@@ -274,13 +277,13 @@ impl Rounds {
     }
 
     /// Examines the next file of the round, and then the suspects.
-    fn advance(&mut self, log: LogId, base: Offset) -> io::Result<()> {
+    fn advance(&mut self, log: LogId, base: Offset) -> Result<(), Stopping> {
         self.examine(log, base)?;
         self.progress.next = Some((log, base.plus(1)));
         self.examine_suspects()
     }
 
-    fn examine_suspects(&mut self) -> io::Result<()> {
+    fn examine_suspects(&mut self) -> Result<(), Stopping> {
         let (state, began) = (self.scrubber.state.clone(), self.scrubber.clock.monotonic());
         let mut suspects = state.damage.take_suspects();
         let is_recheck = began >= self.recheck_due;
@@ -312,7 +315,7 @@ impl Rounds {
         Ok(())
     }
 
-    fn examine(&mut self, log: LogId, base: Offset) -> io::Result<()> {
+    fn examine(&mut self, log: LogId, base: Offset) -> Result<(), Stopping> {
         let (Self { scrubber, rate, .. }, number) = (&*self, base.0.cast_unsigned());
         let (examined, path) = if log == WAL_FILES {
             (

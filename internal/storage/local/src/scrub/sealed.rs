@@ -16,6 +16,7 @@ use crate::{
         directory::{Directory, SealedBatch},
         list::{SealedFile, files_from},
     },
+    stopping::Stopping,
     uncached_file::UncachedFile,
     wal_files::{format::FileHeader, ring::WalFile},
 };
@@ -83,9 +84,7 @@ impl Scrubber {
             sealed.directory(number)
         };
         match directory.and_then(list) {
-            Err(error) if error.kind() != ErrorKind::Interrupted => {
-                list(sealed.replace_directory(number, &error)?)
-            }
+            Err(error) if !Stopping::is_cause_of(&error) => list(sealed.replace_directory(number, &error)?),
             listed => listed,
         }
     }

@@ -23,6 +23,7 @@ use crate::{
     bad_blocks::read_around_bad_blocks,
     disk::RealDisk,
     state::beside,
+    stopping::Stopping,
     uncached_file::{Pace, UncachedFile},
 };
 
@@ -54,7 +55,7 @@ impl PageScrubber {
     }
 
     pub(in crate::state) fn scrub(&self, pace: Pace<'_>) -> io::Result<()> {
-        let file = self.file.lock().clone().ok_or(ErrorKind::Interrupted)?;
+        let file = self.file.lock().clone().ok_or(Stopping)?;
         self.scrub_journal(file.as_ref(), pace)?;
         let (count, mut piece) = (self.ledger.lock().page_count(), Piece::standalone(STEP * PAGE));
         let buf = &mut piece.as_mut_slice()[..STEP * PAGE];
