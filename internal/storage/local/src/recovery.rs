@@ -23,12 +23,12 @@ use ottla_storage::{
     conditions::{Case, Conditions},
 };
 
-pub(crate) use self::log::RecoveredLog;
 pub use self::{error::RecoveryError, log::RecoveringLog};
 use crate::{
     causes::{DISK_UNRELIABLE, UNSYNCED_LOST},
     checkpoint::{Checkpoint, Checkpoints},
     disk::write_zeros,
+    log::view::LogView,
     options::Options,
     remote::RemoteFiles,
     rewrite_range::rewrite_range,
@@ -64,7 +64,7 @@ impl KnownLogs {
 #[derive(Debug)]
 pub(crate) struct Recovered {
     /// Boxed, so that the memory of each is free again when the store has opened it.
-    pub(crate) logs: HashMap<LogId, Box<RecoveredLog>>,
+    pub(crate) logs: HashMap<LogId, Box<LogView>>,
     pub(crate) producers: Producers,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) wal: Scan,
@@ -157,7 +157,7 @@ fn recover_from(
         }
     }
     if let Some(remote) = remote {
-        recovered.values().flat_map(|log| &log.view.segments).for_each(|segment| remote.update(segment));
+        recovered.values().flat_map(|view| &view.segments).for_each(|segment| remote.update(segment));
     }
     for path in &wal.superfluous {
         disk.remove_file(path).map_err(|error| RecoveryError::Io { path: path.clone(), error })?;

@@ -1,12 +1,12 @@
-//! The store of logs: opens a data directory, starts the threads, and stops them.
+//! The store of logs: the parts that its threads share, its operations, and its shutdown. `store/start.rs` opens it.
 //!
-//! It knows nothing about topics: the caller lists the existing logs ([`KnownLogs`]). So tests can verify it
+//! It knows nothing about topics: the caller lists the existing logs (`KnownLogs`). So tests can verify it
 //! without a state database: crash tests run a [`LogStore`] on a recorded disk.
 
+mod start;
+
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
-    io,
-    path::{Path, PathBuf},
+    collections::{HashMap, HashSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicI64, Ordering},
@@ -18,7 +18,7 @@ use std::{
 use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, Appender, BLOCK, CleanerPace, Clock, DamageReport, DeliveryReceiver, Disk, Log, LogSettings,
+    AppendError, Appender, CleanerPace, Clock, DamageReport, DeliveryReceiver, Disk, Log, LogSettings,
     Produced, ProducerEntry, Random, SortingMetrics, StorageError, StorageMetrics, Ticket, TimeJudge,
     conditions::Conditions, log_deletion,
 };
@@ -26,47 +26,22 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    arena::{Arena, Piece},
-    checkpoint::LogCheckpoint,
-    cleaner::{Cleaner, CleanerTeam, Pacer},
-    clock_file::{CLOCK_FILE, ClockFile},
+    arena::Arena,
+    cleaner::Pacer,
     faults::{FaultHandler, Faults},
-    flusher::{
-        Flusher,
-        padded_logs::PaddedLogs,
-        policy::Policy,
-        queue::{Dirty, FlushQueue},
-        run_writer::RunWriter,
-        sorter::Sorter,
-        writer::SegmentWriter,
-    },
-    keeper::{
-        BackupHold, CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper,
-        SegmentSync, WAL_SYNC_INTERVAL,
-    },
+    flusher::queue::FlushQueue,
     log::{LocalLog, Readers, view::LogView},
-    options::Options,
-    recovery::{KnownLogs, Recovered, RecoveryError, recover},
-    remote::{Downloader, RemoteFiles},
-    remover::{Removals, Remover},
-    retention::{DiskLimit, Eviction, Retention},
-    retention_queue::{RetentionQueue, RetentionSchedule},
-    scrub::{OtherFiles, ScrubState, Scrubber},
-    sealed::space::has_several_file_systems,
-    segment::{files::SegmentFiles, freeing::Freeing},
+    recovery::RecoveryError,
+    remote::RemoteFiles,
+    remover::Removals,
+    retention_queue::RetentionQueue,
+    scrub::{OtherFiles, ScrubState},
     space::Space,
     wal::{
-        active_file::ActiveFile,
         appender::LocalAppender,
-        bypass::{Bypass, threads::BypassThreads},
-        durable_end::DurableEnd,
         inbox::{Control, WalInbox},
-        sequencer::Sequencer,
-        spacing::Spacing,
-        writer::WalWriter,
     },
-    wal_files::ring::{FILE_LEN, RING_BYTES_MAX, Ring, RingLengths},
-    watermark::WAL_MARK,
+    wal_files::ring::Ring,
 };
 
 /// The environment of a store, which tests can replace.
@@ -130,409 +105,6 @@ struct Threads {
 pub type OpenError = RecoveryError;
 
 impl LogStore {
-    /// Opens the logs in the existing directory `root`, and recovers what the previous run left there. Calls
-    /// `gone` with each deleted log once nothing on the disk refers to it.
-    ///
-    /// # Errors
-    /// See [`RecoveryError`]. The data that a later start needs is unchanged.
-    pub fn open(
-        environment: Environment,
-        root: &Path,
-        known: &KnownLogs,
-        options: &Options,
-        gone: GoneHandler,
-    ) -> Result<Self, OpenError> {
-        let conditions = Conditions::new(environment.clock.clone());
-        let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
-        Self::open_with(conditions, (time, None), (environment, None), root, known, options, gone)
-    }
-
-    /// Like [`open`](Self::open), with the caller's table of conditions and judge of the time.
-    pub(crate) fn open_with(
-        conditions: Conditions,
-        (time, mut clock_file): (Arc<TimeJudge>, Option<ClockFile>),
-        (environment, remote): (Environment, Option<Arc<RemoteFiles>>),
-        root: &Path,
-        known: &KnownLogs,
-        options: &Options,
-        gone: GoneHandler,
-    ) -> Result<Self, OpenError> {
-        let Environment { disk, random, faults, .. } = environment;
-        let disk = remote.as_ref().map_or(disk, |remote| remote.disk());
-        let dirs = [root.join("logs"), root.join("wal"), root.join("checkpoint")];
-        let io = |path: &Path| {
-            let path = path.to_path_buf();
-            move |error| RecoveryError::Io { path, error }
-        };
-        for dir in &dirs {
-            disk.create_dir(dir).map_err(io(dir))?;
-        }
-        disk.sync_dir(root).map_err(|error| io(root)(error.into()))?;
-        let [logs_dir, wal_dir, checkpoint_dir] = dirs;
-        let files = Arc::new(SegmentFiles::new(disk.clone(), logs_dir, options.max_open_files));
-        let recovered = recover(
-            &files,
-            remote.as_deref(),
-            wal_dir.clone(),
-            checkpoint_dir,
-            known,
-            options,
-            time.now_for_numbers(),
-        )?;
-        clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io(&root.join(CLOCK_FILE)))?;
-        let wal_max = match options.wal_max {
-            Some(bytes) => bytes.min(RING_BYTES_MAX),
-            None => default_wal_max(disk.as_ref(), &wal_dir).map_err(io(root))?,
-        };
-        let prepared = PreparedStart {
-            remote,
-            disk,
-            time,
-            clock_file,
-            random,
-            faults: Faults::new(faults),
-            conditions,
-            files,
-            wal_dir,
-            wal_max,
-        };
-        Self::start(prepared, root, recovered, known, options, gone)
-    }
-
-    /// Records the new run in the checkpoint, and starts the threads with the recovered state.
-    fn start(
-        prepared: PreparedStart,
-        root: &Path,
-        recovered: Recovered,
-        known: &KnownLogs,
-        options: &Options,
-        gone: GoneHandler,
-    ) -> Result<Self, OpenError> {
-        let PreparedStart {
-            remote,
-            disk,
-            time,
-            clock_file,
-            random,
-            faults,
-            conditions,
-            files,
-            wal_dir,
-            wal_max,
-        } = prepared;
-        let clock: Arc<dyn Clock> = time.clone();
-        recovered.report(&conditions);
-        files.sealed.attach_broker(conditions.clone(), clock.clone());
-        let Recovered { logs, producers, mut checkpoints, wal, epoch, replayed, unknown, .. } = recovered;
-        let unknown = Arc::new(unknown);
-        // For these logs, only the WAL holds the newest producers, log start or length of the segments. The next
-        // checkpoint that frees WAL files must include them.
-        let unlisted = LogCheckpoint::empty();
-        let is_behind = |id: &LogId, view: &LogView| {
-            // Many quiet logs have neither segments nor a log start.
-            if view.flushed_end.max(view.log_start) == Offset::ZERO {
-                return false;
-            }
-            let saved = checkpoints.current().logs.get(id).unwrap_or(&unlisted);
-            saved.state_end < saved.flushed_end
-                || view.log_start > saved.log_start
-                || view.flushed_end > saved.flushed_end
-        };
-        let behind: HashSet<LogId> =
-            logs.iter().filter(|(id, log)| is_behind(id, &log.view)).map(|(id, _)| *id).collect();
-        checkpoints
-            .begin_incarnation(epoch)
-            .map_err(|error| RecoveryError::Io { path: root.join("checkpoint"), error })?;
-
-        for log in &known.deleting {
-            let removed = files.remove_log(*log, &mut drop);
-            removed.map_err(|error| RecoveryError::Io { path: files.dir(*log), error })?;
-        }
-        if !known.deleting.is_empty() {
-            let synced = disk.sync_dir(files.root());
-            synced.map_err(|error| RecoveryError::Io { path: files.root().into(), error: error.into() })?;
-        }
-        let arena = Arena::new(options.arena_bytes);
-        let (flush_queue, inbox) = (Arc::new(FlushQueue::default()), Arc::new(WalInbox::default()));
-        let (removals, stop) = (Arc::new(Removals::default()), Arc::new(AtomicBool::new(false)));
-        let resume = wal.live.last().map(|file| (file.clone(), wal.last_record.end.max(BLOCK as u64)));
-        let retention_queue = flush_queue.retention.clone();
-        // All files of the ring stay open.
-        let ring_bytes = wal_max.min((options.max_open_files.get() as u64 / 4).max(4) * FILE_LEN);
-        let ring = Arc::new(
-            Ring::new(
-                disk.clone(),
-                wal_dir.clone(),
-                random.clone(),
-                RingLengths { file_len: options.wal_file_bytes, max_bytes: ring_bytes },
-                inbox.doorbell.clone(),
-                (wal.live, wal.spares),
-            )
-            .gated(files.gate.clone())
-            .numbered_after(wal.last_outside_ring)
-            .buffered(options.is_buffered)
-            .beginning_short(),
-        );
-        let durable_end = DurableEnd::open(disk.clone(), root, wal.next_lsn)
-            .map_err(|error| RecoveryError::Io { path: root.join(WAL_MARK), error })?;
-        let (durable_end, scrub) = (Arc::new(durable_end), Arc::new(ScrubState::default()));
-        let readers = Arc::new(
-            Readers::new(files.clone(), clock.clone(), scrub.damage.clone(), options.workers)
-                .sized_for(options.arena_bytes),
-        );
-        let mut next = HashMap::with_capacity(logs.len());
-        let mut opened = HashMap::with_capacity(logs.len());
-        for (id, log) in logs {
-            next.insert(id, log.next);
-            let log = Arc::new(LocalLog::new(id, log.view, LogSettings::default(), readers.clone()));
-            if log.view(|view| view.flushed_end < view.high_watermark) && log.queue() {
-                flush_queue.push(log.clone());
-            }
-            if behind.contains(&id) {
-                flush_queue.mark_changed(&log);
-            }
-            opened.insert(id, log);
-        }
-        let logs = Arc::new(Mutex::new(opened));
-        let first_free = wal.next_sequence;
-        let run_writer = {
-            let (flush_queue, files, &Options { run_bytes, direct_min_bytes, .. }) =
-                (flush_queue.clone(), files.clone(), options);
-            let padded = Arc::new(PaddedLogs::new(files.direct_max()));
-            move || RunWriter {
-                flush_queue: flush_queue.clone(),
-                files: files.clone(),
-                writer: SegmentWriter::new(files.clone(), padded.clone(), direct_min_bytes as u64),
-                run_bytes,
-            }
-        };
-        let writers = options.writers.max(1);
-        // These threads also wait for syncs, so the disk needs more of them.
-        let bypass_threads = BypassThreads::new(2 * writers, run_writer.clone(), inbox.doorbell.clone());
-        let (markers, _) = LocalAppender::new(arena.clone(), inbox.clone(), usize::MAX);
-        let metrics = Arc::<Mutex<StorageMetrics>>::default();
-        let wal_writer = WalWriter {
-            conditions: conditions.clone(),
-            time: time.clone(),
-            metrics: metrics.clone(),
-            markers: markers.intake.clone(),
-            inbox: inbox.clone(),
-            ring: ring.clone(),
-            arena: arena.clone(),
-            gate: files.gate.clone(),
-            backlog: VecDeque::new(),
-            spacing: Spacing::default(),
-            head: Piece::standalone(BLOCK),
-            clock: clock.clone(),
-            flush_queue: flush_queue.clone(),
-            faults: faults.clone(),
-            sequencer: Sequencer::new(next, producers, inbox.refusals.clone(), LeaderEpoch(epoch)),
-            next_lsn: wal.next_lsn,
-            durable_end: durable_end.clone(),
-            next_sequence: wal.next_sequence,
-            next_file_wanted: resume
-                .as_ref()
-                .is_some_and(|(file, _)| file.header.is_buffered != options.is_buffered),
-            active: resume.map(|(file, position)| ActiveFile::new(&ring, file, position)),
-            bypass: Bypass::new(options.bypass_bytes, bypass_threads, arena.clone(), clock.clone()),
-        };
-        let policy = Policy {
-            sorting: options.sorting,
-            file_len: options.wal_file_bytes,
-            max_bytes: if has_several_file_systems(root) {
-                0
-            } else {
-                options.wal_max.map_or(u64::MAX, |all| all - wal_max)
-            },
-            arena_bytes: options.arena_bytes as u64,
-        };
-        let flusher = Flusher {
-            sorter: Sorter::new(files.clone(), ring.clone(), random.clone(), policy),
-            gate: files.gate.clone(),
-            flush_queue: flush_queue.clone(),
-            arena: arena.clone(),
-            ring: ring.clone(),
-            faults: faults.clone(),
-            clock: clock.clone(),
-            full_disk_pause: options.full_disk_pause,
-            retention: retention_queue.clone(),
-            run_bytes: options.run_bytes,
-            writers: (0..writers).map(|_| run_writer()).collect(),
-        };
-        let remover = Remover {
-            disk: disk.clone(),
-            files: files.clone(),
-            logs: logs.clone(),
-            removals: removals.clone(),
-            ring: ring.clone(),
-            faults: faults.clone(),
-            freeing: Freeing::default(),
-        };
-        let disk_limit = options
-            .retention_disk_percent
-            .map(|percent| DiskLimit::new(files.clone(), percent, clock.clone(), conditions.clone()));
-        let producer_max_age_ms = Arc::new(AtomicI64::new(millis(options.producer_expiration)));
-        let pacer = Arc::new(Pacer::new(clock.clone()));
-        let team = Arc::new(CleanerTeam::new(options.cleaners, options.cleaner_bytes));
-        let cleaner = |number| Cleaner {
-            time: time.clone(),
-            conditions: conditions.clone(),
-            number,
-            team: team.clone(),
-            metrics: metrics.clone(),
-            logs: logs.clone(),
-            files: files.clone(),
-            readers: readers.clone(),
-            writer: run_writer(),
-            removals: removals.clone(),
-            retention: retention_queue.clone(),
-            arena: arena.clone(),
-            closed_at: HashMap::new(),
-            pass_began: Duration::ZERO,
-            pacer: pacer.clone(),
-            clock: clock.clone(),
-            random: random.clone(),
-            faults: faults.clone(),
-        };
-        let (retention_cleaner, cleaners) =
-            (cleaner(None), Vec::from_iter((0..team.size).map(Some).map(cleaner)));
-        let scrubber = Scrubber {
-            remote: remote.clone(),
-            conditions: conditions.clone(),
-            state: scrub.clone(),
-            root: root.into(),
-            interval: options.scrub_interval,
-            logs: logs.clone(),
-            files: files.clone(),
-            readers: readers.clone(),
-            ring: ring.clone(),
-            inbox: inbox.clone(),
-            durable_end: durable_end.clone(),
-            arena: arena.clone(),
-            clock: clock.clone(),
-        }
-        .resume();
-        let keeper = Keeper {
-            backup_hold: BackupHold::new(disk.clone(), wal_dir),
-            seals_all: options.sorting.seals_all(),
-            clock_file,
-            conditions: conditions.clone(),
-            durable_end,
-            wal_sync_due: clock.monotonic() + WAL_SYNC_INTERVAL,
-            scrub: scrub.clone(),
-            ring: ring.clone(),
-            inbox: inbox.clone(),
-            removals: removals.clone(),
-            clock,
-            faults: faults.clone(),
-            stop: stop.clone(),
-            schedule: CheckpointSchedule::new(options.checkpoint_interval, options.wal_file_bytes),
-            checkpoint_writer: CheckpointWriter {
-                checkpoints,
-                segments: SegmentSync { disk, files },
-                flush_queue: flush_queue.clone(),
-                inbox: inbox.clone(),
-                logs: logs.clone(),
-                unknown: unknown.clone(),
-                epoch,
-                unsaved: Dirty::default(),
-                changed_logs: 0,
-            },
-            retention: RetentionSchedule::new(
-                retention_queue.clone(),
-                options.retention_interval,
-                disk_limit.is_some() || remote.is_some(),
-            ),
-            deleted_logs: DeletedLogs::new(known.deleting.iter().copied(), first_free, gone),
-            memory: MemoryKeeper::new(arena.clone(), inbox.clone(), producer_max_age_ms.clone()),
-        };
-        let retention = Retention {
-            eviction: remote.clone().map(|remote| Eviction::new(remote, options.retention_disk_percent)),
-            conditions: conditions.clone(),
-            queue: retention_queue.clone(),
-            logs: logs.clone(),
-            readers: readers.clone(),
-            inbox: inbox.clone(),
-            flush_queue: flush_queue.clone(),
-            removals: removals.clone(),
-            faults: faults.clone(),
-            cleaner: retention_cleaner,
-            time: time.clone(),
-            disk_limit,
-        };
-        let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
-            let (inbox, ring) = (inbox.clone(), ring.clone());
-            let is_wal = name == "wal";
-            let abandon = move || {
-                ring.stop();
-                if is_wal {
-                    inbox.abandon();
-                }
-            };
-            let thread = faults.spawn(name, body, abandon);
-            thread.map(Some).map_err(|error| RecoveryError::Io { path: root.to_path_buf(), error })
-        };
-        let mut threads = Threads {
-            wal: spawn("wal", Box::new(move || crate::wal::thread::run(wal_writer)))?,
-            flusher: spawn("flusher", Box::new(move || flusher.run()))?,
-            keeper: spawn("keeper", Box::new(move || keeper.run()))?,
-            retention: spawn("retention", Box::new(move || retention.run()))?,
-            remover: spawn("remover", Box::new(move || remover.run()))?,
-            scrubber: spawn("scrubber", Box::new(move || scrubber.run()))?,
-            ..Threads::default()
-        };
-        for cleaner in cleaners {
-            threads.cleaners.extend(spawn("cleaner", Box::new(move || cleaner.run()))?);
-        }
-        for number in 0..options.readers.max(1) {
-            let reader = readers.spawn(number, &faults);
-            threads
-                .readers
-                .push(reader.map_err(|error| RecoveryError::Io { path: root.to_path_buf(), error })?);
-        }
-        if let Some(remote) = &remote {
-            let downloader = Downloader::new(
-                remote.clone(),
-                readers.files.clone(),
-                logs.clone(),
-                options.retention_disk_percent,
-            );
-            threads.downloader = spawn("downloader", Box::new(move || downloader.run()))?;
-            for _ in 0..remote.readers {
-                threads.readers.push(
-                    readers
-                        .spawn_remote(&faults)
-                        .map_err(|error| RecoveryError::Io { path: root.into(), error })?,
-                );
-            }
-        }
-        Ok(Self {
-            remote,
-            arena,
-            markers,
-            inbox,
-            readers,
-            flush_queue,
-            removals,
-            retention: retention_queue,
-            stop,
-            pacer,
-            scrub,
-            ring,
-            faults,
-            conditions,
-            time,
-            logs,
-            unknown,
-            epoch: LeaderEpoch(epoch),
-            max_batch: options.max_batch,
-            threads: Mutex::new(threads),
-            producer_max_age_ms,
-            replayed,
-            metrics,
-        })
-    }
-
     pub fn time(&self) -> &Arc<TimeJudge> {
         &self.time
     }
@@ -625,7 +197,7 @@ impl LogStore {
 
     /// Deletes a log. When the returned future completes, nothing is appended to the log any more. Its files
     /// are removed soon after. Before this call, the caller must durably mark the log as deleted, and then
-    /// list it in [`KnownLogs::deleting`] at the next start.
+    /// list it in [`KnownLogs::deleting`](crate::KnownLogs::deleting) at the next start.
     ///
     /// # Errors
     /// If the store has stopped.
@@ -743,24 +315,6 @@ impl std::fmt::Debug for LogStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("LogStore").field("epoch", &self.epoch).finish_non_exhaustive()
     }
-}
-
-struct PreparedStart {
-    remote: Option<Arc<RemoteFiles>>,
-    disk: Arc<dyn Disk>,
-    time: Arc<TimeJudge>,
-    clock_file: Option<ClockFile>,
-    random: Arc<dyn Random>,
-    faults: Faults,
-    conditions: Conditions,
-    files: Arc<SegmentFiles>,
-    wal_dir: PathBuf,
-    wal_max: u64,
-}
-
-fn default_wal_max(disk: &dyn Disk, wal_dir: &Path) -> io::Result<u64> {
-    let (_, size) = disk.space(wal_dir)?;
-    Ok((size / 20).clamp(32 << 20, RING_BYTES_MAX))
 }
 
 fn join(threads: impl IntoIterator<Item = JoinHandle<()>>) {

@@ -17,12 +17,14 @@ use crate::{
     gate::Backlog,
     log::LocalLog,
     sealed::list::{SealedFile, needed_files},
+    segment::files::SegmentFiles,
     wal::{inbox::WalInbox, sequencer::SLICE},
 };
 
 /// Writes checkpoints.
 pub(crate) struct CheckpointWriter {
     pub(crate) checkpoints: Checkpoints,
+    pub(crate) files: Arc<SegmentFiles>,
     pub(crate) segments: SegmentSync,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) inbox: Arc<WalInbox>,
@@ -103,7 +105,7 @@ impl CheckpointWriter {
 
     /// The sealed files that a start needs after a checkpoint with these changes.
     fn needed_files(&self, changed: &[(LogId, LogCheckpoint)], removed: &[LogId]) -> Vec<SealedFile> {
-        let files = self.segments.files.sealed.list();
+        let files = self.files.sealed.list();
         if files.is_empty() {
             return Vec::new();
         }

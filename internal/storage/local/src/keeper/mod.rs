@@ -1,6 +1,19 @@
 //! The keeper: prepares WAL files, and writes checkpoints so that used WAL files become free. It also tells
 //! other threads when they have work: retention, which deletes old records, and the WAL thread, which expires
 //! producers.
+//!
+//! # When a WAL file may be reused
+//!
+//! All of these must hold. [`Keeper::checkpoint`] frees the file, and the ring then waits for its last `Arc`.
+//!
+//! 1. A newer file is active.
+//! 2. Each of its batches is in a synced segment, or deleted. A file that still has postponed batches is sealed instead, and leaves
+//!    the ring. The remover deletes it when the checkpoint no longer lists it and no backup pins it.
+//! 3. A durable checkpoint says that replay begins with a later file.
+//! 4. No reader uses it.
+//! 5. No backup holds it. A hold or a pin ends early if space is short.
+//!
+//! A free file of unusual length is deleted instead.
 
 mod backup_hold;
 mod checkpoint_schedule;
@@ -35,12 +48,13 @@ use crate::{
     causes::DISK_UNRELIABLE,
     clock_file::ClockFile,
     faults::Faults,
+    flusher::queue::FlushQueue,
     full_disk::is_full,
     gate::Backlog,
     remover::Removals,
     retention_queue::RetentionSchedule,
     scrub::ScrubState,
-    sealed::SealedFiles,
+    segment::files::SegmentFiles,
     space::with_sorting_reserve,
     wal::{
         durable_end::DurableEnd,
@@ -58,6 +72,8 @@ pub(crate) const WAL_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The keeper thread.
 pub(crate) struct Keeper {
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) ring: Arc<Ring>,
     pub(crate) inbox: Arc<WalInbox>,
     pub(crate) removals: Arc<Removals>,
@@ -129,35 +145,35 @@ impl Keeper {
         // Sealing takes files out of the ring, and a new log start needs one. Batches that are still queued must not get it.
         let lacks_file = self.is_full_with_sealed_files()
             && self.ring.pressure().disk_full
-            && !self.checkpoint_writer.segments.files.gate.is_saturated();
+            && !self.files.gate.is_saturated();
         with_sorting_reserve(lacks_file, || self.ring.grow())?;
         let removed = self.removals.take_gone();
         let pressure = self.ring.pressure();
         if !removed.is_empty() {
-            self.sealed().note_deletion();
+            self.files.sealed.note_deletion();
         }
         self.deleted_logs.add(removed, pressure.active);
         if self.deleted_logs.need_next_file(&pressure, now) {
             self.inbox.send(Control::NextFile);
         }
         // Use the flush that the arena has needed anyway. A further one would write short runs.
-        let flushed = self.checkpoint_writer.flush_queue.wanted_before();
+        let flushed = self.flush_queue.wanted_before();
         if flushed > self.first_needed() {
             self.schedule.request_if_due(flushed, now);
         }
         self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
-        self.schedule.limit_bypassed(self.checkpoint_writer.flush_queue.bypassed_bytes(), &pressure, now);
+        self.schedule.limit_bypassed(self.flush_queue.bypassed_bytes(), &pressure, now);
         let first_needed = self.first_needed();
         if first_needed > self.checkpoint_writer.checkpoints.current().replay_from {
             self.schedule.request_if_due(first_needed, now);
         }
-        if self.checkpoint_writer.flush_queue.take_checkpoint_wanted() {
+        if self.flush_queue.take_checkpoint_wanted() {
             self.schedule.request(pressure.active);
         }
         self.replace_damaged_files(pressure.active);
         // Retention runs before the checkpoint: on a full disk, deleting old segments may make space for it.
         self.retention.run(now);
-        if let Some(request) = self.checkpoint_writer.flush_queue.take_checkpoint_request() {
+        if let Some(request) = self.flush_queue.take_checkpoint_request() {
             self.checkpoint(request.sequence.max(self.first_needed()), now)?;
             (request.then)(&self.checkpoint_writer.checkpoints);
         }
@@ -166,7 +182,7 @@ impl Keeper {
             self.seal_newest_records(&pressure);
         }
         if let Some(sequence) = self.schedule.next(now)
-            && self.checkpoint_writer.flush_queue.flush_before(sequence)
+            && self.flush_queue.flush_before(sequence)
         {
             self.checkpoint(sequence, now)?;
         }
@@ -174,17 +190,13 @@ impl Keeper {
         Ok(())
     }
 
-    fn sealed(&self) -> &SealedFiles {
-        &self.checkpoint_writer.segments.files.sealed
-    }
-
     fn is_full_with_sealed_files(&self) -> bool {
-        self.sealed().space.is_full() && !self.sealed().list().is_empty()
+        self.files.sealed.space.is_full() && !self.files.sealed.list().is_empty()
     }
 
     /// Arranges a checkpoint if sealed files may have become free.
     fn release_sealed_files(&mut self, pressure: &Pressure, now: Duration) -> io::Result<()> {
-        let (sealed, sequence) = (self.sealed(), self.first_needed());
+        let (sealed, sequence) = (&self.files.sealed, self.first_needed());
         if !sealed.is_release_due.load(Ordering::Acquire) || sealed.list().is_empty() {
             return Ok(());
         }
@@ -198,13 +210,13 @@ impl Keeper {
 
     /// Passes the sealed files that the checkpoint no longer lists to the remover.
     fn remove_released_files(&self) {
-        let sealing = self.sealed().sealing.lock();
+        let sealing = self.files.sealed.sealing.lock();
         self.removals
-            .remove_sealed(self.sealed().release(&self.checkpoint_writer.checkpoints.current().sealed));
+            .remove_sealed(self.files.sealed.release(&self.checkpoint_writer.checkpoints.current().sealed));
         drop(sealing);
-        if self.sealed().space.is_urgent() {
+        if self.files.sealed.space.is_urgent() {
             self.removals.hurry();
-            self.checkpoint_writer.flush_queue.check_now();
+            self.flush_queue.check_now();
             // The limit for the whole disk may need no more sorting.
             self.retention.queue.check_disk();
         }
@@ -240,7 +252,7 @@ impl Keeper {
     /// The sequence of the first WAL file that a start needs, or 0 if no file was ever used. The checkpoint must name even
     /// the very first file: a quiet broker has all its records there, and a start would not notice the file's loss.
     fn first_needed(&self) -> u64 {
-        let after_sealed = self.sealed().list().last().map_or(0, |last| last.sequence + 1);
+        let after_sealed = self.files.sealed.list().last().map_or(0, |last| last.sequence + 1);
         self.checkpoint_writer
             .checkpoints
             .current()
@@ -252,7 +264,7 @@ impl Keeper {
     /// Writes a checkpoint, and frees the WAL files before the one with this sequence. Everything in them
     /// must be in segments, or postponed.
     fn checkpoint(&mut self, sequence: u64, now: Duration) -> io::Result<()> {
-        let was_release_due = self.sealed().is_release_due.swap(false, Ordering::AcqRel);
+        let was_release_due = self.files.sealed.is_release_due.swap(false, Ordering::AcqRel);
         let is_disk_full = self.is_full_with_sealed_files();
         // Syncing many files takes long, and the WAL thread needs new files meanwhile.
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
@@ -279,11 +291,11 @@ impl Keeper {
         let found_full = written.as_ref().is_err_and(is_full);
         self.schedule.record_attempt(now, found_full);
         if found_full {
-            self.sealed().is_release_due.fetch_or(was_release_due, Ordering::AcqRel);
+            self.files.sealed.is_release_due.fetch_or(was_release_due, Ordering::AcqRel);
             self.retention.queue.check_all();
         }
         written?;
-        self.ring.remove_sealed(|sequence| self.sealed().get(sequence).is_some());
+        self.ring.remove_sealed(|sequence| self.files.sealed.get(sequence).is_some());
         self.backup_hold.extend(&self.ring, &self.removals, sequence);
         self.ring.free_before(sequence);
         self.remove_released_files();
@@ -304,12 +316,7 @@ mod tests {
     use crate::{
         arena::Arena,
         checkpoint::Checkpoints,
-        flusher::{
-            Flusher,
-            queue::{Dirty, FlushQueue},
-            sorter::Sorter,
-        },
-        segment::files::SegmentFiles,
+        flusher::{Flusher, queue::Dirty, sorter::Sorter},
         wal_files::{
             format::FileHeader,
             ring::{self, FILE_LEN, RingLengths, WalFile},
@@ -337,6 +344,8 @@ mod tests {
             (Vec::new(), Vec::new()),
         );
         Keeper {
+            files: files.clone(),
+            flush_queue: flush_queue.clone(),
             durable_end: Arc::new(DurableEnd::open(disk.clone(), root, 0).unwrap()),
             backup_hold: BackupHold::new(disk.clone(), root.join("wal")),
             wal_sync_due: Duration::MAX,
@@ -351,8 +360,9 @@ mod tests {
             stop: Arc::default(),
             schedule: CheckpointSchedule::new(checkpoints, FILE_LEN),
             checkpoint_writer: CheckpointWriter {
-                checkpoints: Checkpoints::load(disk.clone(), root.join("checkpoint")).unwrap(),
-                segments: SegmentSync { disk, files },
+                checkpoints: Checkpoints::load(disk, root.join("checkpoint")).unwrap(),
+                files: files.clone(),
+                segments: SegmentSync { files },
                 flush_queue: flush_queue.clone(),
                 inbox: inbox.clone(),
                 logs: Arc::clone(&logs),
@@ -392,7 +402,7 @@ mod tests {
         let flusher = Flusher {
             gate: Arc::default(),
             clock: Arc::new(ManualClock::at(0)),
-            flush_queue: keeper.checkpoint_writer.flush_queue.clone(),
+            flush_queue: keeper.flush_queue.clone(),
             arena: Arena::new(1 << 20),
             ring: keeper.ring.clone(),
             faults: keeper.faults.clone(),
@@ -401,7 +411,7 @@ mod tests {
             run_bytes: 1,
             writers: Vec::new(),
             sorter: Sorter::new(
-                keeper.checkpoint_writer.segments.files.clone(),
+                keeper.files.clone(),
                 keeper.ring.clone(),
                 Arc::new(SeededRandom::new(1)),
                 Default::default(),
@@ -416,7 +426,7 @@ mod tests {
                 }
                 keeper.ring.wait(TICK);
             }
-            keeper.checkpoint_writer.flush_queue.stop();
+            keeper.flush_queue.stop();
         });
         let pressure = keeper.ring.pressure();
         assert_eq!((pressure.live_files, pressure.spares), (1, 1));

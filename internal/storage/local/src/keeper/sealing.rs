@@ -34,7 +34,7 @@ impl CheckpointWriter {
             len,
             directory,
         }));
-        let sealed = &self.segments.files.sealed;
+        let sealed = &self.files.sealed;
         let sealing = sealed.sealing.lock();
         sealed.add(&files, &mut logs.iter().flat_map(|log| batches_before(log, sequence)))?;
         for log in &logs {

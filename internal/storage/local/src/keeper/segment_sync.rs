@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use ottla_storage::{Disk, DiskFile, SyncError};
+use ottla_storage::{DiskFile, SyncError};
 
 use crate::{
     flusher::queue::Dirty,
@@ -17,7 +17,6 @@ const SEGMENTS_IN_TURN: usize = 4;
 
 /// Syncs segment files and their directories.
 pub(crate) struct SegmentSync {
-    pub(crate) disk: Arc<dyn Disk>,
     pub(crate) files: Arc<SegmentFiles>,
 }
 
@@ -28,7 +27,7 @@ impl SegmentSync {
         let synced = self.sync_files(dirty, backlog).and_then(|()| self.files.writeback().check());
         if synced.is_err() {
             // The file system also reports the failure, once. Read that now, or it stops the next run.
-            let _ = self.disk.sync_fs(self.files.root());
+            let _ = self.files.disk().sync_fs(self.files.root());
         }
         synced
     }
@@ -36,7 +35,7 @@ impl SegmentSync {
     fn sync_files(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
         if dirty.segments.len() + dirty.dirs.len() > SINGLE_SYNCS {
             self.write_back(dirty, backlog);
-            let synced = self.disk.sync_fs(self.files.root());
+            let synced = self.files.disk().sync_fs(self.files.root());
             if !matches!(synced, Ok(false)) {
                 // Linux before 5.8 reports no failed write-back here, and later versions report only those
                 // since the start. Each file reports its own failures, whatever the range. A range of one
@@ -50,12 +49,12 @@ impl SegmentSync {
         self.for_each_file(dirty, &Part::ALL, backlog, |file| file.sync())?;
         for log in &dirty.dirs {
             let _turn = self.files.gate.turn(backlog());
-            match self.disk.sync_dir(&self.files.dir(*log)) {
+            match self.files.disk().sync_dir(&self.files.dir(*log)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 done => done?,
             }
         }
-        if dirty.root { Ok(self.disk.sync_dir(self.files.root())?) } else { Ok(()) }
+        if dirty.root { Ok(self.files.disk().sync_dir(self.files.root())?) } else { Ok(()) }
     }
 
     /// Writes the cached pages of the files in turns, so that the sync of the file system has little left to do.
@@ -104,7 +103,7 @@ mod tests {
     use std::{collections::HashSet, num::NonZeroUsize, path::Path};
 
     use ottla_records::{LogId, Offset, TimestampMs};
-    use ottla_storage::LogSettings;
+    use ottla_storage::{Disk, LogSettings};
     use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
 
     use super::*;
@@ -123,8 +122,8 @@ mod tests {
     fn segment_sync(disk: Arc<dyn Disk>) -> SegmentSync {
         let root = Path::new(ROOT);
         disk.create_dir(&root.join("logs")).unwrap();
-        let files = Arc::new(SegmentFiles::new(disk.clone(), root.join("logs"), NonZeroUsize::MIN));
-        SegmentSync { disk, files }
+        let files = Arc::new(SegmentFiles::new(disk, root.join("logs"), NonZeroUsize::MIN));
+        SegmentSync { files }
     }
 
     /// The system reports lost bytes only once, to the flusher here. The sync of the checkpoint then

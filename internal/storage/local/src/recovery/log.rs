@@ -27,18 +27,9 @@ use crate::{
     wal_files::format::{AppendEntry, Entry},
 };
 
-#[derive(Debug)]
-pub(crate) struct RecoveredLog {
-    pub(crate) view: LogView,
-    /// The offset of the next record.
-    pub(crate) next: Offset,
-}
-
 /// A log during recovery.
 pub struct RecoveringLog {
     pub view: LogView,
-    /// The offset of the next record.
-    next: Offset,
     /// The producers already account for everything before this offset.
     state_end: Offset,
     /// If batches have bypassed the WAL: the position in the active segment up to which its indexes are known.
@@ -47,12 +38,7 @@ pub struct RecoveringLog {
 
 impl RecoveringLog {
     pub(super) fn empty() -> Self {
-        Self {
-            view: LogView::empty(Offset::ZERO),
-            next: Offset::ZERO,
-            state_end: Offset::ZERO,
-            indexed_len: None,
-        }
+        Self { view: LogView::empty(Offset::ZERO), state_end: Offset::ZERO, indexed_len: None }
     }
 
     pub fn from_checkpoint(log: &LogCheckpoint) -> Self {
@@ -63,7 +49,7 @@ impl RecoveringLog {
         view.checkpointed_segment = log.active.map(|active| active.base);
         view.transactions = log.transactions.clone();
         view.epochs = Epochs::from_entries(log.epochs.iter().copied());
-        Self { next: view.high_watermark, view, state_end: log.state_end, indexed_len: None }
+        Self { view, state_end: log.state_end, indexed_len: None }
     }
 
     pub(super) fn replay(
@@ -102,7 +88,6 @@ impl RecoveringLog {
                 append.base_offset
             ));
         }
-        self.next = next;
         if let Some(end) = append.bypassed {
             let same = self.view.active.filter(|active| active.base == end.base);
             self.indexed_len = Some(same.map_or(0, |active| self.indexed_len.unwrap_or(active.len)));
@@ -146,7 +131,7 @@ impl RecoveringLog {
         id: LogId,
         files: &SegmentFiles,
         has_dir: bool,
-    ) -> Result<RecoveredLog, RecoveryError> {
+    ) -> Result<LogView, RecoveryError> {
         let dir = files.dir(id);
         let fail = |path: PathBuf| move |error| RecoveryError::Io { path, error };
         let mut names = if has_dir {
@@ -226,7 +211,7 @@ impl RecoveringLog {
             // Replay has found the later entries again. Readers report a file that is too short.
             cut(files, id, base, part, self.view.transactions.index(base).map_or(0, |index| index.len()))?;
         }
-        Ok(RecoveredLog { view: self.view, next: self.next })
+        Ok(self.view)
     }
 }
 

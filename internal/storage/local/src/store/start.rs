@@ -1,0 +1,507 @@
+//! Starts a store: recovers the logs, builds the shared parts ([`LogStore`]), and then each thread's part from them.
+//!
+//! No thread starts before the checkpoint has recorded the new run.
+
+use std::{
+    collections::{HashMap, HashSet, VecDeque},
+    io,
+    iter::repeat_with,
+    mem::take,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_records::{LeaderEpoch, LogId, Offset};
+use ottla_storage::{BLOCK, Clock, LogSettings, Producers, Random, TimeJudge, conditions::Conditions};
+
+use super::{Environment, LogStore, OpenError, Threads, millis};
+use crate::{
+    arena::{Arena, Piece},
+    checkpoint::{Checkpoints, LogCheckpoint},
+    cleaner::{Cleaner, CleanerTeam, Pacer},
+    clock_file::{CLOCK_FILE, ClockFile},
+    faults::Faults,
+    flusher::{
+        Flusher,
+        padded_logs::PaddedLogs,
+        policy::Policy,
+        queue::{Dirty, FlushQueue},
+        run_writer::RunWriter,
+        sorter::Sorter,
+        writer::SegmentWriter,
+    },
+    keeper::{
+        BackupHold, CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper,
+        SegmentSync, WAL_SYNC_INTERVAL,
+    },
+    log::{LocalLog, Readers, view::LogView},
+    options::Options,
+    recovery::{KnownLogs, Recovered, recover},
+    remote::{Downloader, RemoteFiles},
+    remover::Remover,
+    retention::{DiskLimit, Eviction, Retention},
+    retention_queue::RetentionSchedule,
+    scrub::{ScrubState, Scrubber},
+    sealed::space::has_several_file_systems,
+    segment::{files::SegmentFiles, freeing::Freeing},
+    wal::{
+        active_file::ActiveFile,
+        appender::LocalAppender,
+        bypass::{Bypass, threads::BypassThreads},
+        durable_end::DurableEnd,
+        inbox::WalInbox,
+        replay::Scan,
+        sequencer::Sequencer,
+        spacing::Spacing,
+        writer::WalWriter,
+    },
+    wal_files::ring::{FILE_LEN, RING_BYTES_MAX, Ring, RingLengths, WalFile},
+    watermark::WAL_MARK,
+};
+
+impl LogStore {
+    /// Opens the logs in the existing directory `root`, and recovers what the previous run left there. Calls
+    /// `gone` with each deleted log once nothing on the disk refers to it.
+    ///
+    /// # Errors
+    /// See [`RecoveryError`](crate::RecoveryError). The data that a later start needs is unchanged.
+    pub fn open(
+        environment: Environment,
+        root: &Path,
+        known: &KnownLogs,
+        options: &Options,
+        gone: GoneHandler,
+    ) -> Result<Self, OpenError> {
+        let conditions = Conditions::new(environment.clock.clone());
+        let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
+        Self::open_with(conditions, (time, None), (environment, None), root, known, options, gone)
+    }
+
+    /// Like [`open`](Self::open), with the caller's table of conditions and judge of the time.
+    pub(crate) fn open_with(
+        conditions: Conditions,
+        (time, mut clock_file): (Arc<TimeJudge>, Option<ClockFile>),
+        (environment, remote): (Environment, Option<Arc<RemoteFiles>>),
+        root: &Path,
+        known: &KnownLogs,
+        options: &Options,
+        gone: GoneHandler,
+    ) -> Result<Self, OpenError> {
+        let Environment { disk, random, faults, .. } = environment;
+        let disk = remote.as_ref().map_or(disk, |remote| remote.disk());
+        let dirs = [root.join("logs"), root.join("wal"), root.join("checkpoint")];
+        for dir in &dirs {
+            disk.create_dir(dir).map_err(io_error(dir))?;
+        }
+        disk.sync_dir(root).map_err(|error| io_error(root)(error.into()))?;
+        let [logs_dir, wal_dir, checkpoint_dir] = dirs;
+        let files = Arc::new(SegmentFiles::new(disk.clone(), logs_dir, options.max_open_files));
+        let now = time.now_for_numbers();
+        let mut recovered =
+            recover(&files, remote.as_deref(), wal_dir.clone(), checkpoint_dir, known, options, now)?;
+        clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io_error(&root.join(CLOCK_FILE)))?;
+        let wal_max = match options.wal_max {
+            Some(bytes) => bytes.min(RING_BYTES_MAX),
+            None => (disk.space(&wal_dir).map_err(io_error(root))?.1 / 20).clamp(32 << 20, RING_BYTES_MAX),
+        };
+        recovered.report(&conditions);
+        files.sealed.attach_broker(conditions.clone(), time.clone());
+        let behind = logs_behind(&recovered);
+        let begun = recovered.checkpoints.begin_incarnation(recovered.epoch);
+        begun.map_err(io_error(&root.join("checkpoint")))?;
+        remove_logs(&files, &known.deleting)?;
+
+        let padded = Arc::new(PaddedLogs::new(files.direct_max()));
+        let start = Start { root, options, files, padded, random, wal_max };
+        let active = recovered.wal.live.last().cloned();
+        let (mut store, durable_end) =
+            start.shared_parts(&mut recovered, conditions, time, Faults::new(faults), remote)?;
+        let Recovered { logs, producers, checkpoints, wal, .. } = recovered;
+        let sequencer = store.open_recovered(logs, &behind, producers);
+        let wal_writer = start.wal_writer(&store, sequencer, &wal, active, &durable_end);
+        let deleted_logs = DeletedLogs::new(known.deleting.iter().copied(), wal.next_sequence, gone);
+        let flusher = start.flusher(&store);
+        let scrubber = start.scrubber(&store, &durable_end).resume();
+        let keeper = start.keeper(&store, checkpoints, clock_file, durable_end, deleted_logs);
+        let bodies: [ThreadBody; 4] = [
+            Box::new(move || crate::wal::thread::run(wal_writer)),
+            Box::new(move || flusher.run()),
+            Box::new(move || keeper.run()),
+            Box::new(move || scrubber.run()),
+        ];
+        store.threads = start.spawn(&store, bodies).map_err(io_error(root))?.into();
+        Ok(store)
+    }
+
+    /// Opens the recovered logs, and returns the sequencer that continues them.
+    fn open_recovered(
+        &self,
+        logs: HashMap<LogId, Box<LogView>>,
+        behind: &HashSet<LogId>,
+        producers: Producers,
+    ) -> Sequencer {
+        let mut next = HashMap::with_capacity(logs.len());
+        let mut opened = HashMap::with_capacity(logs.len());
+        for (id, view) in logs {
+            next.insert(id, view.high_watermark);
+            let log = Arc::new(LocalLog::new(id, *view, LogSettings::default(), self.readers.clone()));
+            if log.view(|view| view.flushed_end < view.high_watermark) && log.queue() {
+                self.flush_queue.push(log.clone());
+            }
+            if behind.contains(&id) {
+                self.flush_queue.mark_changed(&log);
+            }
+            opened.insert(id, log);
+        }
+        *self.logs.lock() = opened;
+        Sequencer::new(next, producers, self.inbox.refusals.clone(), self.epoch)
+    }
+}
+
+type ThreadBody = Box<dyn FnOnce() + Send>;
+
+/// Builds the parts of a store.
+struct Start<'a> {
+    root: &'a Path,
+    options: &'a Options,
+    files: Arc<SegmentFiles>,
+    padded: Arc<PaddedLogs>,
+    random: Arc<dyn Random>,
+    wal_max: u64,
+}
+
+impl Start<'_> {
+    /// Builds a store without logs and threads. Takes the WAL files and the unknown logs out of `recovered`.
+    fn shared_parts(
+        &self,
+        recovered: &mut Recovered,
+        conditions: Conditions,
+        time: Arc<TimeJudge>,
+        faults: Faults,
+        remote: Option<Arc<RemoteFiles>>,
+    ) -> Result<(LogStore, Arc<DurableEnd>), OpenError> {
+        let Self { root, options, files, .. } = self;
+        let arena = Arena::new(options.arena_bytes);
+        let (flush_queue, inbox) = (Arc::new(FlushQueue::default()), Arc::new(WalInbox::default()));
+        let ring = Arc::new(self.ring(&mut recovered.wal, &inbox));
+        let durable_end = DurableEnd::open(files.disk().clone(), root, recovered.wal.next_lsn)
+            .map_err(io_error(&root.join(WAL_MARK)))?;
+        let scrub = Arc::new(ScrubState::default());
+        let readers = Readers::new(files.clone(), time.clone(), scrub.damage.clone(), options.workers);
+        let store = LogStore {
+            readers: Arc::new(readers.sized_for(options.arena_bytes)),
+            markers: LocalAppender::new(arena.clone(), inbox.clone(), usize::MAX).0,
+            retention: flush_queue.retention.clone(),
+            pacer: Arc::new(Pacer::new(time.clone())),
+            remote,
+            arena,
+            inbox,
+            flush_queue,
+            scrub,
+            ring,
+            faults,
+            conditions,
+            time,
+            unknown: Arc::new(take(&mut recovered.unknown)),
+            epoch: LeaderEpoch(recovered.epoch),
+            replayed: recovered.replayed,
+            max_batch: options.max_batch,
+            producer_max_age_ms: Arc::new(millis(options.producer_expiration).into()),
+            removals: Arc::default(),
+            stop: Arc::default(),
+            logs: Arc::default(),
+            metrics: Arc::default(),
+            threads: Default::default(),
+        };
+        Ok((store, Arc::new(durable_end)))
+    }
+
+    fn ring(&self, wal: &mut Scan, inbox: &WalInbox) -> Ring {
+        let Self { root, options, files, random, .. } = self;
+        // All files of the ring stay open.
+        let max_bytes = self.wal_max.min((options.max_open_files.get() as u64 / 4).max(4) * FILE_LEN);
+        let lengths = RingLengths { file_len: options.wal_file_bytes, max_bytes };
+        let found = (take(&mut wal.live), take(&mut wal.spares));
+        let doorbell = inbox.doorbell.clone();
+        Ring::new(files.disk().clone(), root.join("wal"), random.clone(), lengths, doorbell, found)
+            .gated(files.gate.clone())
+            .numbered_after(wal.last_outside_ring)
+            .buffered(options.is_buffered)
+            .beginning_short()
+    }
+
+    fn run_writers(&self, store: &LogStore) -> impl Fn() -> RunWriter + use<> {
+        let (flush_queue, files, padded) =
+            (store.flush_queue.clone(), self.files.clone(), self.padded.clone());
+        let &Options { run_bytes, direct_min_bytes, .. } = self.options;
+        move || RunWriter {
+            flush_queue: flush_queue.clone(),
+            files: files.clone(),
+            writer: SegmentWriter::new(files.clone(), padded.clone(), direct_min_bytes as u64),
+            run_bytes,
+        }
+    }
+
+    fn wal_writer(
+        &self,
+        store: &LogStore,
+        sequencer: Sequencer,
+        wal: &Scan,
+        active: Option<Arc<WalFile>>,
+        durable_end: &Arc<DurableEnd>,
+    ) -> WalWriter {
+        // These threads also wait for syncs, so the disk needs more of them.
+        let count = 2 * self.options.writers.max(1);
+        let threads = BypassThreads::new(count, self.run_writers(store), store.inbox.doorbell.clone());
+        let position = wal.last_record.end.max(BLOCK as u64);
+        WalWriter {
+            conditions: store.conditions.clone(),
+            time: store.time.clone(),
+            metrics: store.metrics.clone(),
+            markers: store.markers.intake.clone(),
+            inbox: store.inbox.clone(),
+            ring: store.ring.clone(),
+            arena: store.arena.clone(),
+            gate: self.files.gate.clone(),
+            backlog: VecDeque::new(),
+            spacing: Spacing::default(),
+            head: Piece::standalone(BLOCK),
+            clock: store.time.clone(),
+            flush_queue: store.flush_queue.clone(),
+            faults: store.faults.clone(),
+            sequencer,
+            next_lsn: wal.next_lsn,
+            durable_end: durable_end.clone(),
+            next_sequence: wal.next_sequence,
+            next_file_wanted: active
+                .as_ref()
+                .is_some_and(|file| file.header.is_buffered != self.options.is_buffered),
+            active: active.map(|file| ActiveFile::new(&store.ring, file, position)),
+            bypass: Bypass::new(self.options.bypass_bytes, threads, store.arena.clone(), store.time.clone()),
+        }
+    }
+
+    fn flusher(&self, store: &LogStore) -> Flusher {
+        let policy = Policy {
+            sorting: self.options.sorting,
+            file_len: self.options.wal_file_bytes,
+            max_bytes: if has_several_file_systems(self.root) {
+                0
+            } else {
+                self.options.wal_max.map_or(u64::MAX, |all| all - self.wal_max)
+            },
+            arena_bytes: self.options.arena_bytes as u64,
+        };
+        Flusher {
+            sorter: Sorter::new(self.files.clone(), store.ring.clone(), self.random.clone(), policy),
+            gate: self.files.gate.clone(),
+            flush_queue: store.flush_queue.clone(),
+            arena: store.arena.clone(),
+            ring: store.ring.clone(),
+            faults: store.faults.clone(),
+            clock: store.time.clone(),
+            full_disk_pause: self.options.full_disk_pause,
+            retention: store.retention.clone(),
+            run_bytes: self.options.run_bytes,
+            writers: repeat_with(self.run_writers(store)).take(self.options.writers.max(1)).collect(),
+        }
+    }
+
+    fn scrubber(&self, store: &LogStore, durable_end: &Arc<DurableEnd>) -> Scrubber {
+        Scrubber {
+            remote: store.remote.clone(),
+            conditions: store.conditions.clone(),
+            state: store.scrub.clone(),
+            root: self.root.into(),
+            interval: self.options.scrub_interval,
+            logs: store.logs.clone(),
+            files: self.files.clone(),
+            readers: store.readers.clone(),
+            ring: store.ring.clone(),
+            inbox: store.inbox.clone(),
+            durable_end: durable_end.clone(),
+            arena: store.arena.clone(),
+            clock: store.time.clone(),
+        }
+    }
+
+    fn keeper(
+        &self,
+        store: &LogStore,
+        checkpoints: Checkpoints,
+        clock_file: Option<ClockFile>,
+        durable_end: Arc<DurableEnd>,
+        deleted_logs: DeletedLogs,
+    ) -> Keeper {
+        let Self { root, options, files, .. } = self;
+        let LogStore { arena, inbox, retention, .. } = store;
+        let checks_disk = options.retention_disk_percent.is_some() || store.remote.is_some();
+        Keeper {
+            files: files.clone(),
+            flush_queue: store.flush_queue.clone(),
+            backup_hold: BackupHold::new(files.disk().clone(), root.join("wal")),
+            seals_all: options.sorting.seals_all(),
+            clock_file,
+            conditions: store.conditions.clone(),
+            durable_end,
+            wal_sync_due: store.time.monotonic() + WAL_SYNC_INTERVAL,
+            scrub: store.scrub.clone(),
+            ring: store.ring.clone(),
+            inbox: inbox.clone(),
+            removals: store.removals.clone(),
+            clock: store.time.clone(),
+            faults: store.faults.clone(),
+            stop: store.stop.clone(),
+            schedule: CheckpointSchedule::new(options.checkpoint_interval, options.wal_file_bytes),
+            checkpoint_writer: CheckpointWriter {
+                checkpoints,
+                files: files.clone(),
+                segments: SegmentSync { files: files.clone() },
+                flush_queue: store.flush_queue.clone(),
+                inbox: inbox.clone(),
+                logs: store.logs.clone(),
+                unknown: store.unknown.clone(),
+                epoch: store.epoch.0,
+                unsaved: Dirty::default(),
+                changed_logs: 0,
+            },
+            retention: RetentionSchedule::new(retention.clone(), options.retention_interval, checks_disk),
+            deleted_logs,
+            memory: MemoryKeeper::new(arena.clone(), inbox.clone(), store.producer_max_age_ms.clone()),
+        }
+    }
+
+    fn cleaner(&self, store: &LogStore, team: &Arc<CleanerTeam>, number: Option<usize>) -> Cleaner {
+        Cleaner {
+            time: store.time.clone(),
+            conditions: store.conditions.clone(),
+            number,
+            team: team.clone(),
+            metrics: store.metrics.clone(),
+            logs: store.logs.clone(),
+            files: self.files.clone(),
+            readers: store.readers.clone(),
+            writer: self.run_writers(store)(),
+            removals: store.removals.clone(),
+            retention: store.retention.clone(),
+            arena: store.arena.clone(),
+            closed_at: HashMap::new(),
+            pass_began: Duration::ZERO,
+            pacer: store.pacer.clone(),
+            clock: store.time.clone(),
+            random: self.random.clone(),
+            faults: store.faults.clone(),
+        }
+    }
+
+    fn retention(&self, store: &LogStore, cleaner: Cleaner) -> Retention {
+        let percent = self.options.retention_disk_percent;
+        let limit = |it| DiskLimit::new(self.files.clone(), it, store.time.clone(), store.conditions.clone());
+        Retention {
+            disk_limit: percent.map(limit),
+            eviction: store.remote.clone().map(|remote| Eviction::new(remote, percent)),
+            conditions: store.conditions.clone(),
+            queue: store.retention.clone(),
+            logs: store.logs.clone(),
+            readers: store.readers.clone(),
+            inbox: store.inbox.clone(),
+            flush_queue: store.flush_queue.clone(),
+            removals: store.removals.clone(),
+            faults: store.faults.clone(),
+            cleaner,
+            time: store.time.clone(),
+        }
+    }
+
+    fn remover(&self, store: &LogStore) -> Remover {
+        Remover {
+            disk: self.files.disk().clone(),
+            files: self.files.clone(),
+            logs: store.logs.clone(),
+            removals: store.removals.clone(),
+            ring: store.ring.clone(),
+            faults: store.faults.clone(),
+            freeing: Freeing::default(),
+        }
+    }
+
+    /// Builds the remaining parts, and starts all threads.
+    fn spawn(
+        &self,
+        store: &LogStore,
+        [wal, flusher, keeper, scrubber]: [ThreadBody; 4],
+    ) -> io::Result<Threads> {
+        let LogStore { inbox, ring, faults, readers, remote, logs, .. } = store;
+        let remover = self.remover(store);
+        let team = Arc::new(CleanerTeam::new(self.options.cleaners, self.options.cleaner_bytes));
+        let retention = self.retention(store, self.cleaner(store, &team, None));
+        let cleaners = Vec::from_iter((0..team.size).map(|number| self.cleaner(store, &team, Some(number))));
+        let spawn = |name: &str, body: ThreadBody| {
+            let (inbox, ring) = (inbox.clone(), ring.clone());
+            let is_wal = name == "wal";
+            let abandon = move || {
+                ring.stop();
+                if is_wal {
+                    inbox.abandon();
+                }
+            };
+            faults.spawn(name, body, abandon).map(Some)
+        };
+        let mut threads = Threads {
+            wal: spawn("wal", wal)?,
+            flusher: spawn("flusher", flusher)?,
+            keeper: spawn("keeper", keeper)?,
+            retention: spawn("retention", Box::new(move || retention.run()))?,
+            remover: spawn("remover", Box::new(move || remover.run()))?,
+            scrubber: spawn("scrubber", scrubber)?,
+            ..Threads::default()
+        };
+        for cleaner in cleaners {
+            threads.cleaners.extend(spawn("cleaner", Box::new(move || cleaner.run()))?);
+        }
+        for number in 0..self.options.readers.max(1) {
+            threads.readers.push(readers.spawn(number, faults)?);
+        }
+        if let Some(remote) = remote {
+            let percent = self.options.retention_disk_percent;
+            let downloader = Downloader::new(remote.clone(), self.files.clone(), logs.clone(), percent);
+            threads.downloader = spawn("downloader", Box::new(move || downloader.run()))?;
+            for _ in 0..remote.readers {
+                threads.readers.push(readers.spawn_remote(faults)?);
+            }
+        }
+        Ok(threads)
+    }
+}
+
+/// The logs for which only the WAL holds the newest producers, log start or length of the segments. The next
+/// checkpoint that frees WAL files must include them.
+fn logs_behind(Recovered { logs, checkpoints, .. }: &Recovered) -> HashSet<LogId> {
+    let unlisted = LogCheckpoint::empty();
+    let is_behind = |id: &LogId, view: &LogView| {
+        // Many quiet logs have neither segments nor a log start.
+        if view.flushed_end.max(view.log_start) == Offset::ZERO {
+            return false;
+        }
+        let saved = checkpoints.current().logs.get(id).unwrap_or(&unlisted);
+        saved.state_end < saved.flushed_end
+            || view.log_start > saved.log_start
+            || view.flushed_end > saved.flushed_end
+    };
+    logs.iter().filter(|(id, view)| is_behind(id, view)).map(|(id, _)| *id).collect()
+}
+
+fn remove_logs(files: &SegmentFiles, logs: &HashSet<LogId>) -> Result<(), OpenError> {
+    for log in logs {
+        files.remove_log(*log, &mut drop).map_err(|error| io_error(&files.dir(*log))(error))?;
+    }
+    if !logs.is_empty() {
+        files.disk().sync_dir(files.root()).map_err(|error| io_error(files.root())(error.into()))?;
+    }
+    Ok(())
+}
+
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> OpenError {
+    move |error| OpenError::Io { path: path.into(), error }
+}
