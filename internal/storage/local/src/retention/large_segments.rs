@@ -70,7 +70,10 @@ impl Retention {
             return Err(io::Error::other("the next segment cannot be created").into());
         }
         // Recovery could still truncate the segments that are newer than the last checkpoint.
-        while log.view(|view| view.checkpointed_segment) < Some(end) && !log.is_deleted() {
+        while log.view(|view| view.checkpointed_segment) < Some(end) {
+            if log.is_deleted() {
+                return Err(CleanError::LogChanged);
+            }
             pauses.next().ok_or(io::Error::from(ErrorKind::TimedOut))?;
             self.flush_queue.want_checkpoint(log);
             self.cleaner.pacer.sleep(CHECKPOINT_PAUSE)?;
