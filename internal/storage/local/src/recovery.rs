@@ -297,8 +297,8 @@ pub fn replay(
             what: format!("log {id}: {what}"),
         })
     })?;
-    for (id, log) in &logs {
-        log.check_complete().map_err(|what| WalError::Damaged {
+    for (id, log) in logs.iter_mut() {
+        log.end_replay().map_err(|what| WalError::Damaged {
             path: wal_dir.to_path_buf(),
             at: 0,
             what: format!("log {id}: {what}"),

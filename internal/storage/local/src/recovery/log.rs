@@ -114,7 +114,7 @@ impl RecoveringLog {
     }
 
     /// Checks that everything the checkpoint accounts for was found, and that its offsets fit together.
-    pub(super) fn check_complete(&self) -> Result<(), String> {
+    pub(super) fn end_replay(&mut self) -> Result<(), String> {
         let end = self.view.high_watermark;
         if end < self.state_end {
             return Err(format!(
@@ -122,6 +122,8 @@ impl RecoveringLog {
                 self.state_end.0 - 1
             ));
         }
+        // A repair of 0.4.0 or earlier could leave a log start beyond the end. All records are deleted either way.
+        self.view.log_start = self.view.log_start.min(end);
         Ok(check_offsets(&self.view)?)
     }
 
@@ -309,4 +311,22 @@ fn cut(files: &SegmentFiles, id: LogId, base: Offset, part: Part, len: u64) -> R
         files.get(id, base, part).and_then(|file| file.set_len(len)).map_err(fail)?;
     }
     Ok(there.is_none_or(|there| there < len))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::segment::ActiveSegment;
+
+    #[test]
+    fn impossible_offsets_in_a_checkpoint_never_reach_an_open_log() {
+        let saved =
+            LogCheckpoint { log_start: Offset(20), flushed_end: Offset(10), ..LogCheckpoint::empty() };
+        let mut log = RecoveringLog::from_checkpoint(&saved);
+        assert_eq!((log.end_replay(), log.view.log_start), (Ok(()), Offset(10)));
+
+        let saved = LogCheckpoint { active: Some(ActiveSegment::empty(Offset(11))), ..saved };
+        let refused = RecoveringLog::from_checkpoint(&saved).end_replay();
+        assert_eq!(refused.unwrap_err(), "the active segment begins after the flushed records");
+    }
 }

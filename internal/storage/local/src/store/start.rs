@@ -486,7 +486,7 @@ fn logs_behind(Recovered { logs, checkpoints, .. }: &Recovered) -> HashSet<LogId
         }
         let saved = checkpoints.current().logs.get(id).unwrap_or(&unlisted);
         saved.state_end < saved.flushed_end
-            || view.log_start > saved.log_start
+            || view.log_start != saved.log_start
             || view.flushed_end > saved.flushed_end
     };
     logs.iter().filter(|(id, view)| is_behind(id, view)).map(|(id, _)| *id).collect()

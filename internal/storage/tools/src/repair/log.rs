@@ -240,8 +240,8 @@ impl LogPlan {
     /// Adds the last record of the write-ahead log, which is incomplete.
     pub(super) fn add_torn(&mut self, records: LogRecords) -> Result<(), RepairError> {
         self.log_start = self.log_start.max(records.log_start);
-        self.known_end = self.known_end.max(records.end);
-        self.end = self.end.max(records.end);
+        self.known_end = self.known_end.max(records.end).max(self.log_start);
+        self.end = self.end.max(self.known_end);
         self.last_lsn = self.last_lsn.max(records.last_lsn);
         for batch in records.batches.after(Offset::ZERO) {
             if !self.batches.has_any(batch.base..batch.next) {
@@ -424,4 +424,27 @@ fn matches_checkpoint(
         reached = batch.next;
     }
     has_active && (found_end <= saved.flushed_end || reached >= found_end.max(records.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_start_in_a_torn_record_also_moves_the_end() {
+        let found = FoundLog {
+            id: LogId(1),
+            name: "orders-0".into(),
+            index_interval: 4096,
+            saved: LogCheckpoint::empty(),
+            is_extended: false,
+            checkpointed_end: Offset::ZERO,
+            segments: Vec::new(),
+            records: LogRecords::none(),
+            epochs: Epochs::default(),
+        };
+        let mut plan = LogPlan::new(found).unwrap();
+        plan.add_torn(LogRecords { log_start: Offset(20), ..LogRecords::none() }).unwrap();
+        assert_eq!((plan.log_start, plan.end), (Offset(20), Offset(20)));
+    }
 }
