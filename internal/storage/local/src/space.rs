@@ -10,7 +10,9 @@
 //! While there are sealed files, the reserve is longer, because their space becomes free
 //! only after sorting has copied their remaining records.
 //!
-//! A disk without free inodes counts as full too, until several are free again.
+//! A disk without free inodes counts as full too, until several are free again. [`plan`] says what happens earlier.
+
+pub(crate) mod plan;
 
 use std::{
     cell::Cell,
@@ -31,6 +33,7 @@ use ottla_storage::{
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use self::plan::{Plan, SORTING_MAX, STEP};
 use crate::{
     causes::{DISK_FULL, NO_INODES},
     disk::write_zeros,
@@ -44,17 +47,6 @@ const TRIAL_FILE: &str = "state.db-reserve.trial";
 /// Empty files that hold the inodes for the two files that SQLite creates at a start.
 const SPARE_FILES: [&str; 2] = ["state.db-reserve.1", "state.db-reserve.2"];
 
-/// The reserve is one part in this many of the file system, within the limits below.
-const RESERVE_SHARE: u64 = 64;
-/// The smallest reserve in bytes: enough for the state database to mark topics as deleted, and for the
-/// checkpoint of a start.
-const RESERVE_MIN: u64 = 4 << 20;
-/// The largest reserve in bytes.
-const RESERVE_MAX: u64 = 16 << 20;
-/// The most bytes that the reserve has for sorting besides.
-const SORTING_MAX: u64 = 512 << 20;
-/// How many bytes of the reserve are released at a time.
-const STEP: u64 = 1 << 20;
 /// Fewer bytes of dead letters count as this many, because each commit changes several pages.
 const LETTERS_MIN: u64 = 32 << 10;
 /// How long to wait before a full disk is tested again.
@@ -142,8 +134,7 @@ impl Space {
         clock: Arc<dyn Clock>,
         conditions: Conditions,
     ) -> io::Result<Self> {
-        let (_, size) = disk.space(root)?;
-        let whole = reserve_bytes(size);
+        let whole = Plan::of(disk.space(root)?).reserve_bytes();
         let space = Self {
             disk,
             root: root.to_path_buf(),
@@ -460,15 +451,6 @@ impl Reserve {
     }
 }
 
-/// How many free bytes a full disk of this size needs at most, to count as having space again.
-pub(crate) fn bytes_to_recover(size: u64) -> u64 {
-    2 * reserve_bytes(size)
-}
-
-fn reserve_bytes(size: u64) -> u64 {
-    (size / RESERVE_SHARE).clamp(RESERVE_MIN, RESERVE_MAX).next_multiple_of(STEP)
-}
-
 /// Allocates `len` bytes of a file from position `from` on.
 fn allocate(file: &dyn DiskFile, from: u64, len: u64) -> io::Result<()> {
     let is_allocated = file.as_fd().map_or(Ok(false), |fd| system().allocate(fd, from, len))?;
@@ -500,7 +482,7 @@ mod tests {
         let space = open(&disk, dir.path());
         let about = || fs::metadata(dir.path().join(RESERVE_FILE)).unwrap();
         assert!(!space.is_full());
-        assert!((RESERVE_MIN..=RESERVE_MAX).contains(&about().len()));
+        assert!((plan::RESERVE_MIN..=plan::RESERVE_MAX).contains(&about().len()));
         assert!(about().blocks() * 512 >= about().len(), "it has holes");
 
         assert!(!space.release_reserve(Purpose::Growth));

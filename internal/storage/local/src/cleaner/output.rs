@@ -20,10 +20,9 @@ use crate::{
         seal::Seal,
         swap,
     },
+    space::plan::cleaner_free_min,
 };
 
-/// The cleaner leaves this many free bytes to producers, or a sixteenth of a small disk.
-const FREE_MIN: u64 = 64 << 20;
 /// How often the cleaner looks whether the replaced segments have been freed.
 const SPACE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -167,10 +166,9 @@ impl NewFile {
 }
 
 fn check_space(Cleaner { files, removals, pacer, number, .. }: &Cleaner) -> Result<(), CleanError> {
-    // Retention only copies when the disk is nearly full, so it leaves less.
-    let parts = if number.is_some() { 1 } else { 8 };
+    let wanted = |size| cleaner_free_min(size, number.is_none());
     let space = || files.disk().space(files.root());
-    if !removals.make_space(|size| FREE_MIN.min(size / 16) / parts, || pacer.sleep(SPACE_PAUSE), space)? {
+    if !removals.make_space(wanted, || pacer.sleep(SPACE_PAUSE), space)? {
         return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment").into());
     }
     Ok(())

@@ -2,16 +2,10 @@
 
 use ottla_storage::Random;
 
-use crate::options::Sorting;
+use crate::{options::Sorting, space::plan::Plan};
 
-/// If fewer WAL files than this fit into the free space, every record goes into a segment.
-const FREE_FILES_MIN: u64 = 128;
 /// Dead records in up to this many files are no reason to slow producers down.
 const DEAD_FILES_MIN: u64 = 16;
-/// The reserve has space for this many files: for copies whose files are not free yet, for a directory, and for the ring.
-const RESERVE_FILES: u64 = 8;
-/// Besides, it has this many bytes for each log, which may need the files of a new segment.
-const RESERVE_BYTES_PER_LOG: u64 = 32 << 10;
 /// The arena has this many bytes for each sealed file, and for each aborted transaction in them. Memory holds lists of both.
 const ARENA_BYTES_PER_ITEM: u64 = 1024;
 
@@ -36,8 +30,8 @@ pub(super) struct Load {
     pub(super) has_reached_max: bool,
     /// Whether records were deleted since the disk became nearly full.
     pub(super) has_deletions: bool,
-    /// On the file system of the segments.
-    pub(super) free_bytes: u64,
+    /// For the file system of the segments.
+    pub(super) plan: Plan,
     /// Set while the disk is near `log.retention.disk.percent`.
     pub(super) copy_bytes_max: Option<u64>,
     /// The sealed files that are still needed. A long one counts several times.
@@ -89,25 +83,20 @@ impl Policy {
     }
 
     pub(super) fn is_space_short(&self, load: &Load) -> bool {
-        load.is_full || load.free_bytes < FREE_FILES_MIN * self.file_len
+        load.is_full || !load.plan.may_postpone(self.file_len)
     }
 
     /// How many files may be sorted together. Their records lie on the disk twice until the files are removed.
     pub(super) fn window_files_max(&self, load: &Load) -> usize {
-        let bytes = (load.free_bytes / 8).min(load.copy_bytes_max.unwrap_or(u64::MAX));
+        let bytes = load.plan.sorting_window_bytes().min(load.copy_bytes_max.unwrap_or(u64::MAX));
         usize::try_from(bytes / self.file_len.max(1)).unwrap_or(usize::MAX).max(1)
-    }
-
-    /// The space that sorting needs on a full disk, for this many logs.
-    pub(super) fn reserve_bytes(&self, logs: usize, longest_file: u64) -> u64 {
-        (RESERVE_FILES - 1) * self.file_len + longest_file + logs as u64 * RESERVE_BYTES_PER_LOG
     }
 
     /// Whether sorting goes on although the disk is full. Another program may take each byte that leaves the reserve, so
     /// sorting must gain space, or not depend on the reserve.
     pub(super) fn sorts_on_full_disk(&self, load: &Load) -> bool {
         let gains_space = load.has_deletions || load.live_bytes < load.files * self.file_len / 8 * 7;
-        load.is_full && (gains_space || load.free_bytes >= RESERVE_FILES / 2 * self.file_len)
+        load.is_full && (gains_space || load.plan.sorts_without_reserve(self.file_len))
     }
 
     fn by_load(&self, load: &Load) -> Decision {
@@ -117,7 +106,7 @@ impl Policy {
             || self.is_space_short(load);
         let dead = bytes.saturating_sub(load.live_bytes + DEAD_FILES_MIN * self.file_len);
         // If most bytes are dead, sorting the others costs less than a second write of all would have.
-        let is_urgent = is_at_limit || load.is_space_wanted || dead > load.live_bytes.min(load.free_bytes);
+        let is_urgent = is_at_limit || load.is_space_wanted || dead > load.live_bytes.min(load.plan.free);
         let percent = if is_urgent {
             Decision::URGENT
         } else if dead > bytes / 8 {
@@ -157,7 +146,7 @@ mod tests {
             Policy { sorting: Sorting::ByLoad, file_len: 10, max_bytes: 20_000, arena_bytes: 4 << 20 };
         let busy = Load {
             is_saturated: true,
-            free_bytes: 1 << 20,
+            plan: Plan::of((1 << 20, 1 << 30)),
             files: 1000,
             live_bytes: 9500,
             ..Load::default()
@@ -167,9 +156,9 @@ mod tests {
             (Load { is_saturated: false, ..busy }, (false, true, 0)),
             (Load { live_bytes: 7000, ..busy }, (true, false, 6)),
             (Load { live_bytes: 4000, ..busy }, (true, true, 300)),
-            (Load { live_bytes: 7000, free_bytes: 2000, ..busy }, (true, true, 300)),
+            (Load { live_bytes: 7000, plan: Plan::of((2000, 1 << 30)), ..busy }, (true, true, 300)),
             (Load { is_space_wanted: true, ..busy }, (true, true, 300)),
-            (Load { free_bytes: 1000, ..busy }, (false, true, 300)),
+            (Load { plan: Plan::of((1000, 1 << 30)), ..busy }, (false, true, 300)),
             (Load { aborted: 4000, ..busy }, (false, true, 300)),
             (Load { has_reached_max: true, ..busy }, (false, true, 300)),
         ] {

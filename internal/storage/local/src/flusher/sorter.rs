@@ -23,7 +23,10 @@ use crate::{
     options::Sorting,
     sealed::list::{SealedFile, Unsorted, files_from},
     segment::files::SegmentFiles,
-    space::with_sorting_reserve,
+    space::{
+        plan::{Plan, sorting_reserve_bytes},
+        with_sorting_reserve,
+    },
     wal_files::ring::Ring,
 };
 
@@ -156,9 +159,9 @@ impl Sorter {
     fn measure_space(&self, load: &mut Load, list: &[SealedFile]) {
         let space = &self.files.sealed.space;
         // An idle broker must not keep asking its disk.
-        load.free_bytes = match load.is_saturated || !list.is_empty() {
-            true => self.files.disk().space(self.files.root()).map_or(0, |(free, _)| free),
-            false => u64::MAX,
+        load.plan = match load.is_saturated || !list.is_empty() {
+            true => self.files.disk().space(self.files.root()).map(Plan::of).unwrap_or_default(),
+            false => Plan { free: u64::MAX, size: u64::MAX },
         };
         load.copy_bytes_max = Some(space.copy_bytes_max.load(Ordering::Acquire)).filter(|bytes| *bytes > 0);
         load.is_full = space.is_full();
@@ -169,7 +172,7 @@ impl Sorter {
         if let Some(disk) = space.disk.get() {
             let longest = list.iter().map(|file| file.len).max();
             disk.reserve_for_sorting(
-                longest.map(|longest| self.policy.reserve_bytes(self.needed.1, longest)),
+                longest.map(|longest| sorting_reserve_bytes(self.policy.file_len, self.needed.1, longest)),
             );
         }
     }

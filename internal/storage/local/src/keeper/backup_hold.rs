@@ -14,11 +14,9 @@ use ottla_storage::Disk;
 use crate::{
     dir_lock::DirLock,
     remover::{Removals, SealedPin},
+    space::plan::Plan,
     wal_files::ring::{Ring, WalFile},
 };
-
-/// With less free space, no file is held.
-const FREE_BYTES_MIN: u64 = 1 << 30;
 
 pub(crate) struct BackupHold {
     disk: Arc<dyn Disk>,
@@ -56,6 +54,6 @@ impl BackupHold {
 
     fn may_hold(&self) -> bool {
         matches!(File::open(&self.dir).map(DirLock::take), Ok(Err(TryLockError::WouldBlock)))
-            && self.disk.space(&self.dir).is_ok_and(|(free, _)| free >= FREE_BYTES_MIN)
+            && self.disk.space(&self.dir).map(Plan::of).is_ok_and(Plan::holds_for_backup)
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     log::{LocalLog, Logs},
     sealed,
     segment::files::{Part, SegmentFiles},
+    space::plan::Plan,
     state::catalog::{CatalogFile, FileId, FileName},
     stopping::Stopping,
 };
@@ -33,8 +34,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// A group of files shares one commit of the catalog. Only a single file makes a group longer than this.
 const GROUP_BYTES: u64 = 32 << 20;
 const GROUP_FILES: usize = 96;
-/// Downloads leave a fifth of the disk free, but at most this much.
-const FREE_BYTES_MAX: u64 = 4 << 30;
 /// Each attempt downloads the file again up to its error, so the pause doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(6 * 3600);
 
@@ -166,10 +165,7 @@ impl Downloader {
 
     /// How many bytes downloads may add to the disk.
     fn room(&self) -> io::Result<u64> {
-        let (free, size) = self.files.disk().space(self.files.root())?;
-        let for_limit =
-            self.disk_percent.map_or(0, |percent| size / 100 * 105_u64.saturating_sub(percent.into()));
-        Ok(free.saturating_sub((size / 5).min(FREE_BYTES_MAX).max(for_limit)))
+        Ok(Plan::of(self.files.disk().space(self.files.root())?).download_bytes_max(self.disk_percent))
     }
 
     fn download_group(&mut self, group: &[&CatalogFile]) -> io::Result<()> {

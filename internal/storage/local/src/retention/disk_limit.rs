@@ -13,7 +13,6 @@ use ottla_storage::{
 
 use super::{
     EMPTIED_BYTES, SETTING,
-    large_segments::FREE_PARTS,
     oldest::{ExpendableLog, Oldest},
 };
 use crate::{
@@ -27,7 +26,7 @@ use crate::{
     },
     segment::files::SegmentFiles,
     segment_sizes::SegmentSizes,
-    space::bytes_to_recover,
+    space::plan::{Levels, Plan},
     wal_files::ring::FILE_LEN,
 };
 
@@ -51,27 +50,6 @@ struct RecentDeletions {
     bytes: u64,
     /// The used bytes outside of the logs, before the first of them.
     other_bytes: u64,
-}
-
-/// The amounts that follow from the size of the disk, in bytes.
-struct Levels {
-    limit: u64,
-    /// The part of the disk above the limit.
-    headroom: u64,
-    /// The disk is measured each time that the logs have grown by this much. It stays this far below the limit.
-    step: u64,
-    /// This much of the newest records stays even above the limit, so that consumers get them.
-    newest: u64,
-}
-
-impl Levels {
-    fn of(size: u64, percent: u8) -> Self {
-        let wanted = u64::try_from(u128::from(size) * u128::from(percent) / 100).unwrap_or(u64::MAX);
-        // With less free space, a disk that was full once would never take records again.
-        let limit = wanted.min(size - (bytes_to_recover(size) + FILE_LEN).min(size / 4));
-        let step = limit.min(size - limit) / 16;
-        Self { limit, headroom: size - limit, step, newest: 2 * step }
-    }
 }
 
 /// The bytes of all logs.
@@ -151,23 +129,23 @@ impl DiskLimit {
         let (unneeded, dead) = bytes.dead_in(&sealed_files, &sealed.space);
         // The temporary bytes can grow or shrink while the disk is asked.
         let (disk, root) = (self.files.disk(), self.files.root());
-        let (before, (free, size)) = (removals.temporary_bytes(), disk.space(root)?);
+        let (before, plan) = (removals.temporary_bytes(), Plan::of(disk.space(root)?));
         let removed = before.max(removals.temporary_bytes());
         drop(sealing);
         let temporary = removed + unneeded + dead;
-        if size == 0 {
+        if plan.size == 0 {
             return Err(io::Error::other("the file system does not report its size"));
         }
         self.conditions.clear(&RETENTION_FAILS, SETTING);
-        let Levels { limit, headroom, step, newest } = Levels::of(size, self.percent);
-        let (now, used) = (self.clock.monotonic(), size.saturating_sub(free));
+        let Levels { limit, tolerance, step, newest } = plan.levels(self.percent, FILE_LEN);
+        let (now, used) = (self.clock.monotonic(), plan.size.saturating_sub(plan.free));
         if used + bytes.pending > limit {
             removals.hurry();
         }
         let other_bytes = used.saturating_sub(bytes.stored);
         self.recent.take_if(|recent| now >= recent.until);
         let unreported = self.recent.as_ref().map_or(0, |recent| {
-            other_bytes.saturating_sub(temporary + recent.other_bytes).min(recent.bytes).min(headroom / 2)
+            other_bytes.saturating_sub(temporary + recent.other_bytes).min(recent.bytes).min(tolerance)
         });
         // The disk will hold this much when the flusher, the remover and eviction have done their work.
         let expected =
@@ -190,21 +168,20 @@ impl DiskLimit {
         // Quiet logs keep their few records. Together, these take at most a sixteenth of the space.
         let spared_bytes = (space / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
-        // Producers get the rest of the free space during a copy.
-        let copy_bytes = (free + removed) / 3 * 2;
+        let copy_bytes = plan.copy_bytes_max(removed);
         let files_at_once = (step / 4 / sealed_files.last().map_or(1, |file| file.len.max(1))).max(1);
         let oldest =
             Oldest { readers, files: &self.files, now: self.clock.wall(), sizes, copy_bytes, files_at_once };
         let is_waiting = logs.iter().any(|log| oldest.waits_for_transaction(log));
         // The other logs must not fill the disk while a transaction stays open.
-        if expected > limit + headroom / 2 && free > size / FREE_PARTS {
+        if expected > limit + tolerance && plan.can_wait() {
             logs.retain(|log| !oldest.waits_for_transaction(log));
         }
         let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
         oldest.choose(&mut logs, |more| {
             let left = expected.saturating_sub(freed);
             // The newest records may lie in a large segment, and find no space for their copy. It must not fill the disk.
-            let is_urgent = more > newest && left > limit + headroom / 2;
+            let is_urgent = more > newest && left > limit + tolerance;
             let goes = left + step > limit && (freed + more + newest <= available || is_urgent);
             freed += if goes { more } else { 0 };
             goes

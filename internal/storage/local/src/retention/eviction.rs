@@ -19,20 +19,11 @@ use crate::{
     remover::disk_bytes,
     retention_queue::TieredGrowth,
     segment::{Segment, files::Part},
+    space::plan::{EvictionPlan, Plan, URGENT_BYTES_MIN},
 };
 
-/// Eviction begins at this share of the disk, or of its limit. The rest takes new records while the bucket is behind.
-const USED_PERCENT: u64 = 75;
-/// The active segments together hold at most one part in this many of the space for tiered logs, and each at most half of that.
-const ACTIVE_PARTS: u64 = 4;
-/// A base is requested when the closed segments that wait for it exceed one part in this many of the free space.
-const WAITING_PARTS: u64 = 4;
-/// The next check comes when the logs have grown by one part in this many of the free space.
-const STEP_PARTS: u64 = 16;
 /// Each segment costs memory for as long as the bucket has it, so local retention closes no smaller one.
 const CLOSED_BYTES_MIN: u64 = 1 << 20;
-/// The same for a lack of space, and the least growth between two checks.
-const URGENT_BYTES_MIN: u64 = 64 << 10;
 /// The time between two requests for a base, unless space is short.
 const BASE_PAUSE: Duration = Duration::from_secs(60);
 /// The same for unchanged segments while space is short. The earlier request may have met a base that was nearly complete.
@@ -71,8 +62,8 @@ impl Eviction {
     }
 
     /// Whether to request a base now. Segments that no base accepts must not cause one base after another.
-    fn requests_base(&mut self, waiting: Waiting, room: u64, now: Duration) -> bool {
-        let is_urgent = waiting.bytes > room / WAITING_PARTS;
+    fn requests_base(&mut self, waiting: Waiting, waiting_max: u64, now: Duration) -> bool {
+        let is_urgent = waiting.bytes > waiting_max;
         let pause = if is_urgent { URGENT_BASE_PAUSE } else { BASE_PAUSE };
         let is_allowed =
             |(at, before): (Duration, Waiting)| now >= at + pause || (is_urgent && waiting != before);
@@ -123,17 +114,12 @@ impl Retention {
         let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
         logs.retain(|log| !log.is_deleted() && log.tiering().is_some_and(|it| !it.is_paused));
         let files = self.cleaner.files.clone();
-        let (freeing, (free, size)) = (self.removals.temporary_bytes(), files.disk().space(files.root())?);
-        // Some file systems report no size. Only local retention applies there.
-        let limit = if size == 0 { u64::MAX / 2 } else { size / 100 * eviction.percent };
-        let used = size.saturating_sub(free + freeing);
-        // The limit for the whole disk keeps the disk just below it. Tiered logs may briefly use the space above.
-        let room = limit.saturating_sub(used).max(free / 4);
-        let segment_bytes = self.keep_active_segments_small(&logs, room);
-        let step_bytes = (room / STEP_PARTS).max(URGENT_BYTES_MIN);
-        self.queue.limit_tiered_growth(TieredGrowth { step_bytes, segment_bytes });
+        let freeing = self.removals.temporary_bytes();
+        let plan = Plan::of(files.disk().space(files.root())?).eviction(eviction.percent, freeing);
+        let segment_bytes = self.keep_active_segments_small(&logs, &plan);
+        self.queue.limit_tiered_growth(TieredGrowth { step_bytes: plan.step_bytes, segment_bytes });
 
-        let mut excess = used.saturating_sub(limit / 100 * USED_PERCENT);
+        let mut excess = plan.excess;
         let (mut waiting, mut result) = (Waiting::default(), Ok(()));
         for Candidate { log, segment, exceeds_local_retention, .. } in self.candidates(&logs) {
             let (bytes, is_due) = (disk_bytes(&segment), exceeds_local_retention || excess > 0);
@@ -153,10 +139,10 @@ impl Retention {
                 Err(error) => result = Err(io::Error::other(format!("{}: {error}", log.name()))),
             }
         }
-        if eviction.requests_base(waiting, room, self.time.monotonic()) {
+        if eviction.requests_base(waiting, plan.waiting_max, self.time.monotonic()) {
             self.flush_queue.want_base();
         }
-        if !logs.is_empty() && self.removals.temporary_bytes() > free / WAITING_PARTS {
+        if !logs.is_empty() && self.removals.temporary_bytes() > plan.temporary_max {
             self.removals.hurry();
         }
         left.waiting_bytes = waiting.bytes;
@@ -166,8 +152,8 @@ impl Retention {
     }
 
     /// Closes the largest active segments if they hold too much together. Returns the size at which writers must close one.
-    fn keep_active_segments_small(&mut self, logs: &[Arc<LocalLog>], room: u64) -> u32 {
-        let bytes_max = (room + logs.iter().map(|log| log.local_size()).sum::<u64>()) / ACTIVE_PARTS;
+    fn keep_active_segments_small(&mut self, logs: &[Arc<LocalLog>], plan: &EvictionPlan) -> u32 {
+        let bytes_max = plan.active_bytes_max(logs.iter().map(|log| log.local_size()).sum());
         let mut active =
             Vec::from_iter(logs.iter().filter_map(|log| {
                 log.view(|view| Some((view.active?.len, log, view.segments.last()?.clone())))

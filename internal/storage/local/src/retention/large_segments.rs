@@ -18,13 +18,12 @@ use crate::{
     full_disk::is_full,
     log::{Lease, LocalLog},
     segment::Segment,
+    space::plan::Plan,
 };
 
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
 /// Limits the wait for a checkpoint, which may find the disk full.
 const CHECKPOINT_PAUSES: u32 = 1500;
-/// The limit waits for a transaction or a compaction while more than one part in this many of the disk is free.
-pub(super) const FREE_PARTS: u64 = 32;
 
 /// A segment of which only the end stays.
 pub(super) struct LargeSegment {
@@ -59,7 +58,7 @@ impl Retention {
 
     fn can_wait(&self) -> bool {
         let files = &self.cleaner.files;
-        files.disk().space(files.root()).is_ok_and(|(free, size)| free > size / FREE_PARTS)
+        files.disk().space(files.root()).map(Plan::of).is_ok_and(Plan::can_wait)
     }
 
     fn shorten(&self, large: &LargeSegment, pauses: &mut Range<u32>) -> Result<(), CleanError> {

@@ -45,6 +45,7 @@ use crate::{
     scrub::{ScrubState, Scrubber},
     sealed::space::has_several_file_systems,
     segment::{files::SegmentFiles, freeing::Freeing},
+    space::plan::Plan,
     wal::{
         active_file::ActiveFile,
         appender::LocalAppender,
@@ -103,7 +104,9 @@ impl LogStore {
         clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io_error(&root.join(CLOCK_FILE)))?;
         let wal_max = match options.wal_max {
             Some(bytes) => bytes.min(RING_BYTES_MAX),
-            None => (disk.space(&wal_dir).map_err(io_error(root))?.1 / 20).clamp(32 << 20, RING_BYTES_MAX),
+            None => {
+                Plan::of(disk.space(&wal_dir).map_err(io_error(root))?).default_ring_bytes(RING_BYTES_MAX)
+            }
         };
         recovered.report(&conditions);
         files.sealed.attach_broker(conditions.clone(), time.clone());
