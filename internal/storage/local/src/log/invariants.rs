@@ -1,4 +1,4 @@
-//! What holds for the state of every open log. These checks take constant time, so release builds have them too.
+//! The invariants of an open log. These checks take constant time, so release builds have them too.
 //!
 //! A broken invariant is a bug of ours. The thread panics, which stops the store before a checkpoint records the state. Files never
 //! cause such a panic: recovery calls [`check_offsets`] first, and refuses the start.

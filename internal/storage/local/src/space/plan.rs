@@ -1,7 +1,7 @@
 //! The plan for disk space: what to sort, evict, delete or refuse. There is no I/O, lock or clock here.
 //!
-//! What happens as the disk fills? This is the order on 100 GiB with a *limit* (`log.retention.disk.percent`) of 90;
-//! other sizes and limits change it. Without a limit, eviction assumes 100, and the rows with * do not apply.
+//! The table shows what happens as a disk of 100 GiB fills, with a *limit* (`log.retention.disk.percent`) of 90.
+//! Other sizes and limits change it. Without a limit, eviction assumes 100, and the rows with * do not apply.
 //!
 //! | free | rule | what happens |
 //! |---|---|---|
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_measure_begins_at_its_threshold() {
+    fn each_rule_applies_from_its_threshold() {
         const M: u64 = 1 << 20;
         let large = |free| Plan::of((free, 102_400 * M));
         let small = Plan::of((50 * M, 100 * M));
