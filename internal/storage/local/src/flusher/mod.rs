@@ -439,7 +439,7 @@ mod tests {
             flush_queue.take_dirty();
             // The log's lock stops the writer after it has marked the segment. The queue's lock then stops it
             // before it marks the log.
-            let marks = log.with(|_| {
+            let marks = log.view(|_| {
                 disk.release_writes();
                 while flush_queue.state.lock().dirty.segments.is_empty() {
                     thread::yield_now();

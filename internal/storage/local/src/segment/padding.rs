@@ -6,7 +6,7 @@ use std::io;
 
 use ottla_storage::{BLOCK, DiskFile};
 
-/// The end of a padded segment. The lock of the log's files guards it.
+/// The end of a padded segment. The log's write lock guards it.
 #[derive(Debug, Default)]
 pub(crate) struct Padding {
     /// Where the batches of the latest write end. They may not be published yet.
