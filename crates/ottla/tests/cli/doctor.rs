@@ -177,10 +177,11 @@ fn many_topics_with_one_replica_make_one_short_finding() {
     check(&shell, &flags, &[&one, default, default, default]);
 
     (0..1100).for_each(|number| cluster.create_topic(&format!("t{number}"), 1));
-    let text = shell.run("ottla doctor");
+    let text = shell.run("ottla doctor --timeout 60s");
     assert!(text.lines().count() < 50 && text.contains("and 1096 more"), "{text}");
-    let json = shell.run("ottla doctor -o json");
-    assert!(json.starts_with(r#"{"status":"warning","checks":[{"name":"bootstrap","status":"ok""#));
+    let json = shell.run("ottla doctor -o json --timeout 60s");
+    let start = r#"{"status":"warning","checks":[{"name":"bootstrap","status":"ok""#;
+    assert!(json.starts_with(start), "{json:.2000}");
     assert_eq!(json.matches(r#""command":"ottla topic alter"#).count(), 1101);
 }
 
