@@ -87,7 +87,9 @@ pub(crate) async fn open(
     }
     if config.settings.cluster.checks_address && !config.advertise.is_empty() {
         let others = connected_brokers(&reader).await;
-        options.is_unreachable = !cluster_address::failing(&options.node.endpoints, &others).await.is_empty();
+        let own_ports = cluster_address::own_ports(config);
+        options.is_unreachable =
+            !cluster_address::failing(&options.node.endpoints, &own_ports, &others).await.is_empty();
     }
     let objects_of = |database: &Postgres| bucket.clone().unwrap_or_else(|| Arc::new(database.blobs()));
     let heartbeats = RuntimeThread::start("heartbeats").map_err(Error::System)?;

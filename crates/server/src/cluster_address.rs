@@ -3,7 +3,7 @@
 //! A test only opens a connection. So it needs no credentials, and works before the broker serves its bound sockets.
 //! A failure counts only if another broker's address of the same listener works: some networks let only clients through.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use ottla_lean::task::spawn;
 use ottla_storage::{
@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::causes::ADDRESS_UNREACHABLE;
+use crate::{causes::ADDRESS_UNREACHABLE, config::Config};
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long a connection must stay open. A load balancer without a target may accept it, and then close it.
@@ -25,12 +25,30 @@ const TEST_PAUSE: Duration = Duration::from_secs(1);
 /// How many other brokers a test compares with.
 const COMPARED_MAX: usize = 5;
 
+/// The ports on which this broker listens on all interfaces.
+pub(crate) fn own_ports(config: &Config) -> Vec<u16> {
+    config
+        .listeners
+        .iter()
+        .filter(|it| it.address.ip().is_unspecified())
+        .map(|it| it.address.port())
+        .collect()
+}
+
+/// In a container, another broker's `localhost:9092` can lead to this broker. That proves nothing about the network.
+fn leads_to_self(endpoint: &Endpoint, own_ports: &[u16]) -> bool {
+    let is_loopback = endpoint.host.eq_ignore_ascii_case("localhost")
+        || endpoint.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    is_loopback && own_ports.contains(&endpoint.port)
+}
+
 /// The addresses of a broker that fail, although those of other brokers work.
-pub(crate) async fn failing(own: &[Endpoint], others: &[Node]) -> Vec<Endpoint> {
+pub(crate) async fn failing(own: &[Endpoint], own_ports: &[u16], others: &[Node]) -> Vec<Endpoint> {
     if others.is_empty() {
         return Vec::new();
     }
     let compared = others.iter().take(COMPARED_MAX).flat_map(|node| &node.endpoints);
+    let compared = compared.filter(|it| !leads_to_self(it, own_ports));
     let (good, compared) = tokio::join!(working(own.to_vec()), working(compared.cloned().collect()));
     let fails =
         |own: &&Endpoint| !good.contains(own) && compared.iter().any(|it| it.listener == own.listener);
@@ -38,13 +56,13 @@ pub(crate) async fn failing(own: &[Endpoint], others: &[Node]) -> Vec<Endpoint> 
 }
 
 /// Tests this broker's addresses until they work, and those of the brokers that ask for it.
-pub(crate) async fn follow(id: i32, storage: Arc<dyn Storage>, conditions: Conditions) {
+pub(crate) async fn follow(id: i32, own_ports: Vec<u16>, storage: Arc<dyn Storage>, conditions: Conditions) {
     if let Some(cluster) = storage.cluster() {
-        tokio::join!(await_own(id, cluster, &conditions), answer_others(cluster));
+        tokio::join!(await_own(id, &own_ports, cluster, &conditions), answer_others(cluster));
     }
 }
 
-async fn await_own(id: i32, cluster: &dyn Cluster, conditions: &Conditions) {
+async fn await_own(id: i32, own_ports: &[u16], cluster: &dyn Cluster, conditions: &Conditions) {
     // The addresses that have failed, and have not worked since.
     let mut unproven = Vec::new();
     for round in 0.. {
@@ -54,7 +72,7 @@ async fn await_own(id: i32, cluster: &dyn Cluster, conditions: &Conditions) {
         let (own, others): (Vec<_>, Vec<_>) =
             cluster.view().nodes.iter().cloned().partition(|it| it.id == id);
         if let ([], [own]) = (&unproven[..], &own[..]) {
-            unproven = failing(&own.endpoints, &others).await;
+            unproven = failing(&own.endpoints, own_ports, &others).await;
         }
         let good = working(unproven.clone()).await;
         unproven.retain(|it| !good.contains(it));

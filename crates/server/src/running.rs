@@ -107,7 +107,9 @@ impl Running {
         (self.storage, self.cluster_thread) = (Some(storage.clone()), thread);
         let flags = http::bootstrap(&config, &kafka).flags("localhost");
         let broker = start_engine(&mut config, &flags, authenticates, storage.clone(), clock, random).await?;
-        let address_tests = cluster_address::follow(config.settings.node_id, storage, conditions.clone());
+        let own_ports = cluster_address::own_ports(&config);
+        let address_tests =
+            cluster_address::follow(config.settings.node_id, own_ports, storage, conditions.clone());
         self.address_tests = Some(spawn(address_tests));
         if let Kept::InCluster { .. } = kept {
             let cluster = broker.ownership().peers();

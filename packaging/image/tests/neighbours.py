@@ -129,6 +129,8 @@ def stand_ins() -> str:
 
 def test_our_cluster_opens_metrics_and_schemas_only_on_request(host: Host) -> None:
     compose = Compose(host, RECIPE.parent / "compose-cluster.yaml", stand_ins(), "services: { ottla-3: { read_only: true } }")
+    # The later brokers test this one's `localhost:9092`, which leads to themselves.
+    compose.up("ottla-1")
     compose.up()
     app = neighbour(host, compose.network)
     check_own_commands(compose["ottla-2"])
