@@ -1,4 +1,4 @@
-//! Who may change the segments of a log, and the order of the locks.
+//! The locks that protect the segments of a log. The table shows which locks each change needs.
 //!
 //! | change | who makes it | what it needs |
 //! |---|---|---|

@@ -153,7 +153,7 @@ impl LogState {
         });
     }
 
-    /// Follows a durable change of the log start. It never moves back.
+    /// Applies a durable change of the log start. The log start never moves back.
     pub(crate) fn move_start(&self, offset: Offset) {
         self.change("move_start", |view| {
             view.log_start = view.log_start.max(offset);
@@ -185,7 +185,7 @@ impl LogState {
         });
     }
 
-    /// Takes the segments out whose records all lie before `removable`. It takes none during a swap.
+    /// Removes and returns the segments whose records all lie before `removable`. It removes none during a swap.
     pub(crate) fn trim_segments(&self, removable: Offset) -> Vec<Arc<Segment>> {
         self.change("trim_segments", |view| {
             let count = if view.is_swapping {

@@ -25,16 +25,16 @@
 /// The smallest reserve: enough for the state database to mark topics as deleted, and for the checkpoint of a start.
 pub(super) const RESERVE_MIN: u64 = 4 << 20;
 pub(super) const RESERVE_MAX: u64 = 16 << 20;
-/// The most bytes that the reserve has for sorting besides.
+/// Sorting may add at most this many bytes to the reserve.
 pub(super) const SORTING_MAX: u64 = 512 << 20;
 /// How many bytes of the reserve are released at a time.
 pub(super) const STEP: u64 = 1 << 20;
 /// The reserve has space for this many files: for copies whose files are not free yet, for a directory, and for the ring.
 const RESERVE_FILES: u64 = 8;
-/// A lack of space closes no smaller tiered segment. It is also the least growth between two checks of eviction.
+/// Eviction never closes a smaller segment, even if space is short. This is also the least growth between two checks of eviction.
 pub(crate) const URGENT_BYTES_MIN: u64 = 64 << 10;
 
-/// One measurement of a file system, in bytes. Its methods say what follows; `file_len` is the length of a WAL file.
+/// One measurement of a file system, in bytes. Its methods derive the limits from it; `file_len` is the length of a WAL file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) free: u64,
@@ -55,7 +55,7 @@ pub(crate) struct EvictionPlan {
     pub(crate) temporary_max: u64,
 }
 
-/// The amounts for the limit for the whole disk, in bytes.
+/// The thresholds that follow from `log.retention.disk.percent`, in bytes.
 pub(crate) struct Levels {
     pub(crate) limit: u64,
     /// Deletion becomes urgent this far above the limit.
