@@ -26,6 +26,9 @@ use ottla_testing_internal::{Authority, Security, TestBroker, time_limit};
 
 use super::shell::{Shell, matches};
 
+/// On an overloaded machine, a first TLS handshake or a list of many topics outlasts doctor's default of 3 s.
+const TIMEOUT: &str = "--timeout 60s";
+
 #[test]
 fn each_bootstrap_address_is_tried() {
     let (broker, other) = (TestBroker::start(&[]), Cluster::builder().start());
@@ -81,9 +84,9 @@ fn the_suggestions_lead_through_tls_and_sasl() {
     let broker = Security { tls: Some(authority.server()), mechanisms, users, ..Security::default() }.start();
     let shell = Shell::new(format!("localhost:{}", broker.address().port()));
     fs::write(shell.dir.path().join("CA.pem"), authority.pem()).unwrap();
-    // The first handshake of each process collects entropy. On an overloaded machine, that outlasts doctor's 3 s.
+    // A suggested command may repeat the flag.
     let check = |shell: &Shell, flags: &str, expected: &[&str]| {
-        check(shell, &format!("{} --timeout 30s", flags.replace("--timeout 30s", "")), expected)
+        check(shell, &format!("{} {TIMEOUT}", flags.replace(TIMEOUT, "")), expected)
     };
     let mut flags = String::new();
     for expected in [
@@ -177,9 +180,9 @@ fn many_topics_with_one_replica_make_one_short_finding() {
     check(&shell, &flags, &[&one, default, default, default]);
 
     (0..1100).for_each(|number| cluster.create_topic(&format!("t{number}"), 1));
-    let text = shell.run("ottla doctor --timeout 60s");
+    let text = shell.run(&format!("ottla doctor {TIMEOUT}"));
     assert!(text.lines().count() < 50 && text.contains("and 1096 more"), "{text}");
-    let json = shell.run("ottla doctor -o json --timeout 60s");
+    let json = shell.run(&format!("ottla doctor -o json {TIMEOUT}"));
     let start = r#"{"status":"warning","checks":[{"name":"bootstrap","status":"ok""#;
     assert!(json.starts_with(start), "{json:.2000}");
     assert_eq!(json.matches(r#""command":"ottla topic alter"#).count(), 1101);

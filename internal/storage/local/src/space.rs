@@ -33,7 +33,7 @@ use ottla_storage::{
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use self::plan::{Plan, SORTING_MAX, STEP};
+use self::plan::{DiskUsage, SORTING_MAX, STEP};
 use crate::{
     causes::{DISK_FULL, NO_INODES},
     disk::write_zeros,
@@ -134,7 +134,7 @@ impl Space {
         clock: Arc<dyn Clock>,
         conditions: Conditions,
     ) -> io::Result<Self> {
-        let whole = Plan::of(disk.space(root)?).reserve_bytes();
+        let whole = DiskUsage::of(disk.space(root)?).reserve_bytes();
         let space = Self {
             disk,
             root: root.to_path_buf(),

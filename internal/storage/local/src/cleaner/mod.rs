@@ -178,7 +178,7 @@ impl Cleaner {
     /// Runs a round if one is due, and returns the time until the next visit.
     fn visit(&mut self, log: &Arc<LocalLog>) -> Result<Duration, CleanError> {
         let Some(compaction) = log.settings().compaction else { return Ok(Duration::MAX) };
-        let log = &log.lease();
+        let lease = &log.lease();
         // A round needs all segments, so it waits for their download.
         if log.view(|view| view.segments.iter().any(|segment| segment.is_remote())) {
             return Ok(Duration::MAX);
@@ -192,7 +192,7 @@ impl Cleaner {
                 CHECKPOINT_PAUSE
             }
             CompactionNeed::Round(dirty) => {
-                let needs_more = self.clean(log, plan, dirty, now)?;
+                let needs_more = self.clean(lease, plan, dirty, now)?;
                 if needs_more { Duration::ZERO } else { Duration::MAX }
             }
         })

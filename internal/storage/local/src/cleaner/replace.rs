@@ -22,23 +22,25 @@ impl Cleaner {
     /// Returns the length of the new segment at `base`. Removes its files if writing them has failed.
     pub(super) fn replace(
         &self,
-        log: &Lease<'_>,
+        lease: &Lease<'_>,
         base: Offset,
         written: Result<Replacement, CleanError>,
     ) -> Result<u64, CleanError> {
-        let replaced = self.commit(log, base, written);
+        let log = lease.log();
+        let replaced = self.commit(lease, base, written);
         self.removals.set_copy_bytes(log.id(), 0);
         replaced
     }
 
     fn commit(
         &self,
-        log: &Lease<'_>,
+        lease: &Lease<'_>,
         base: Offset,
         written: Result<Replacement, CleanError>,
     ) -> Result<u64, CleanError> {
+        let log = lease.log();
         let Self { files, faults, retention, .. } = self;
-        let prepared = written.and_then(|(old, new)| Ok((self.claim(log, &old)?, old, new)));
+        let prepared = written.and_then(|(old, new)| Ok((self.claim(lease, &old)?, old, new)));
         // If the new files stay, the next attempt or the next start removes them.
         let (open, old, new) = prepared.inspect_err(|_| drop(swap::discard(files, log.id(), base)))?;
         let len = new.len();
@@ -51,20 +53,21 @@ impl Cleaner {
             // Only the rename can report a full disk, and then nothing is committed.
             if is_full(error) {
                 drop(swap::discard(files, log.id(), base));
-                log.state.end_swap(log);
+                log.state.end_swap(lease);
                 retention.remove_segments(Arc::clone(log));
             } else {
                 fail(error);
             }
         })?;
-        self.swap(log, old, open, new).inspect_err(fail)?;
-        log.state.end_swap(log);
+        self.swap(lease, old, open, new).inspect_err(fail)?;
+        log.state.end_swap(lease);
         retention.remove_segments(Arc::clone(log));
         Ok(len)
     }
 
     /// Opens the files of the old segments, and keeps retention away from them. Fails if they must not be replaced any more.
-    fn claim(&self, log: &Lease<'_>, old: &[Arc<Segment>]) -> Result<Vec<OpenParts>, CleanError> {
+    fn claim(&self, lease: &Lease<'_>, old: &[Arc<Segment>]) -> Result<Vec<OpenParts>, CleanError> {
+        let log = lease.log();
         let open = |segment: &Arc<Segment>| {
             // A base in the bucket may still need the aborted transactions.
             let has_aborted = log.view(|view| view.transactions.index(segment.base()).is_some());
@@ -77,21 +80,22 @@ impl Cleaner {
                 .collect()
         };
         let open = old.iter().map(open).collect::<io::Result<_>>()?;
-        if log.state.begin_swap(log, old) { Ok(open) } else { Err(CleanError::LogChanged) }
+        if log.state.begin_swap(lease, old) { Ok(open) } else { Err(CleanError::LogChanged) }
     }
 
     /// Completes a committed swap.
     fn swap(
         &self,
-        log: &Lease<'_>,
+        lease: &Lease<'_>,
         old: Vec<Arc<Segment>>,
         open: Vec<OpenParts>,
         new: Segment,
     ) -> io::Result<()> {
+        let log = lease.log();
         let (Self { files, removals, writer, .. }, base) = (self, new.base());
         old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
         swap::move_in(files, log.id(), base)?;
-        log.state.replace(log, &log.write_lock(), old.len(), new);
+        log.state.replace(lease, &log.write_lock(), old.len(), new);
         writer.flush_queue.mark_changed(log);
         swap::finish(files, log.id(), base, old.into_iter().skip(1).map(|segment| segment.base()))?;
         removals.free(open.into_iter().flatten().map(|(_, file)| file));

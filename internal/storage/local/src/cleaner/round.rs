@@ -54,11 +54,12 @@ impl Cleaner {
     /// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
     pub(super) fn clean(
         &self,
-        log: &Lease<'_>,
+        lease: &Lease<'_>,
         plan: LogPlan,
         dirty: Range<Offset>,
         now: WallTime,
     ) -> Result<bool, CleanError> {
+        let log = lease.log();
         let mut share = self.team.share();
         let began = self.clock.monotonic();
         let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
@@ -74,7 +75,7 @@ impl Cleaner {
                 drop((keys, loan, filter, share));
                 if start < base && matches!(&error, CleanError::Io(it) if it.kind() == ErrorKind::InvalidData)
                 {
-                    self.clean(log, plan, start..base, now)?;
+                    self.clean(lease, plan, start..base, now)?;
                 }
                 return Err(error);
             }
@@ -94,7 +95,7 @@ impl Cleaner {
         let mut rewrite =
             Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
-            bytes_after += self.replace(log, base, rewrite.write(base))?;
+            bytes_after += self.replace(lease, base, rewrite.write(base))?;
         }
         {
             let mut metrics = self.metrics.lock();

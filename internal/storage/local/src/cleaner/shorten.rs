@@ -50,9 +50,10 @@ impl Cleaner {
     }
 
     /// Frees the bytes before the cut. The log start must have reached it durably.
-    pub(crate) fn shorten(&self, log: &Lease<'_>, closed: &Closed, cut: Cut) -> Result<(), CleanError> {
+    pub(crate) fn shorten(&self, lease: &Lease<'_>, closed: &Closed, cut: Cut) -> Result<(), CleanError> {
+        let log = lease.log();
         let written = self.copy_end(log, closed, cut).map(|new| (vec![closed.segment.clone()], new));
-        self.replace(log, closed.segment.base(), written).map(drop)
+        self.replace(lease, closed.segment.base(), written).map(drop)
     }
 
     fn copy_end(&self, log: &LocalLog, closed: &Closed, cut: Cut) -> Result<Segment, CleanError> {

@@ -2,7 +2,7 @@
 
 use ottla_storage::Random;
 
-use crate::{options::Sorting, space::plan::Plan};
+use crate::{options::Sorting, space::plan::DiskUsage};
 
 /// Dead records in up to this many files are no reason to slow producers down.
 const DEAD_FILES_MIN: u64 = 16;
@@ -31,7 +31,7 @@ pub(super) struct Load {
     /// Whether records were deleted since the disk became nearly full.
     pub(super) has_deletions: bool,
     /// For the file system of the segments.
-    pub(super) plan: Plan,
+    pub(super) plan: DiskUsage,
     /// Set while the disk is near `log.retention.disk.percent`.
     pub(super) copy_bytes_max: Option<u64>,
     /// The sealed files that are still needed. A long one counts several times.
@@ -146,7 +146,7 @@ mod tests {
             Policy { sorting: Sorting::ByLoad, file_len: 10, max_bytes: 20_000, arena_bytes: 4 << 20 };
         let busy = Load {
             is_saturated: true,
-            plan: Plan::of((1 << 20, 1 << 30)),
+            plan: DiskUsage::of((1 << 20, 1 << 30)),
             files: 1000,
             live_bytes: 9500,
             ..Load::default()
@@ -156,9 +156,9 @@ mod tests {
             (Load { is_saturated: false, ..busy }, (false, true, 0)),
             (Load { live_bytes: 7000, ..busy }, (true, false, 6)),
             (Load { live_bytes: 4000, ..busy }, (true, true, 300)),
-            (Load { live_bytes: 7000, plan: Plan::of((2000, 1 << 30)), ..busy }, (true, true, 300)),
+            (Load { live_bytes: 7000, plan: DiskUsage::of((2000, 1 << 30)), ..busy }, (true, true, 300)),
             (Load { is_space_wanted: true, ..busy }, (true, true, 300)),
-            (Load { plan: Plan::of((1000, 1 << 30)), ..busy }, (false, true, 300)),
+            (Load { plan: DiskUsage::of((1000, 1 << 30)), ..busy }, (false, true, 300)),
             (Load { aborted: 4000, ..busy }, (false, true, 300)),
             (Load { has_reached_max: true, ..busy }, (false, true, 300)),
         ] {

@@ -24,7 +24,7 @@ use crate::{
     sealed::list::{SealedFile, Unsorted, files_from},
     segment::files::SegmentFiles,
     space::{
-        plan::{Plan, sorting_reserve_bytes},
+        plan::{DiskUsage, sorting_reserve_bytes},
         with_sorting_reserve,
     },
     wal_files::ring::Ring,
@@ -160,8 +160,8 @@ impl Sorter {
         let space = &self.files.sealed.space;
         // An idle broker must not keep asking its disk.
         load.plan = match load.is_saturated || !list.is_empty() {
-            true => self.files.disk().space(self.files.root()).map(Plan::of).unwrap_or_default(),
-            false => Plan { free: u64::MAX, size: u64::MAX },
+            true => self.files.disk().space(self.files.root()).map(DiskUsage::of).unwrap_or_default(),
+            false => DiskUsage { free: u64::MAX, size: u64::MAX },
         };
         load.copy_bytes_max = Some(space.copy_bytes_max.load(Ordering::Acquire)).filter(|bytes| *bytes > 0);
         load.is_full = space.is_full();

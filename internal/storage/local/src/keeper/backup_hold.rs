@@ -14,7 +14,7 @@ use ottla_storage::Disk;
 use crate::{
     dir_lock::DirLock,
     remover::{Removals, SealedPin},
-    space::plan::Plan,
+    space::plan::DiskUsage,
     wal_files::ring::{Ring, WalFile},
 };
 
@@ -54,6 +54,6 @@ impl BackupHold {
 
     fn may_hold(&self) -> bool {
         matches!(File::open(&self.dir).map(DirLock::take), Ok(Err(TryLockError::WouldBlock)))
-            && self.disk.space(&self.dir).map(Plan::of).is_ok_and(Plan::holds_for_backup)
+            && self.disk.space(&self.dir).map(DiskUsage::of).is_ok_and(DiskUsage::holds_for_backup)
     }
 }

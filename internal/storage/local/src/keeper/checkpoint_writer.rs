@@ -10,7 +10,6 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::Log;
 use parking_lot::Mutex;
 
-use super::segment_sync::SegmentSync;
 use crate::{
     checkpoint::{Checkpoints, Increment, LogCheckpoint},
     flusher::queue::{Dirty, FlushQueue},
@@ -25,7 +24,6 @@ use crate::{
 pub(crate) struct CheckpointWriter {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) files: Arc<SegmentFiles>,
-    pub(crate) segments: SegmentSync,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) inbox: Arc<WalInbox>,
     pub(crate) logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
@@ -72,7 +70,7 @@ impl CheckpointWriter {
         unsaved.segments.extend(later.segments.iter().copied());
         unsaved.dirs.extend(later.dirs.iter().copied());
         unsaved.root |= later.root;
-        let synced = self.segments.sync(unsaved, backlog);
+        let synced = unsaved.sync(&self.files, backlog);
         unsaved.logs.extend(later.logs.iter().map(|(id, log)| (*id, log.clone())));
         synced?;
         self.changed_logs = changed.len();

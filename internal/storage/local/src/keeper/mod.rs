@@ -42,7 +42,7 @@ use ottla_storage::{
 pub use self::deleted_logs::GoneHandler;
 pub(crate) use self::{
     backup_hold::BackupHold, checkpoint_schedule::CheckpointSchedule, checkpoint_writer::CheckpointWriter,
-    deleted_logs::DeletedLogs, memory::MemoryKeeper, segment_sync::SegmentSync,
+    deleted_logs::DeletedLogs, memory::MemoryKeeper,
 };
 use crate::{
     causes::DISK_UNRELIABLE,
@@ -362,7 +362,7 @@ mod tests {
             checkpoint_writer: CheckpointWriter {
                 checkpoints: Checkpoints::load(disk, root.join("checkpoint")).unwrap(),
                 files: files.clone(),
-                segments: SegmentSync { files },
+
                 flush_queue: flush_queue.clone(),
                 inbox: inbox.clone(),
                 logs: Arc::clone(&logs),

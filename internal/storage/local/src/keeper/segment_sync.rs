@@ -1,6 +1,6 @@
 //! Makes the segments durable that were written to since the last checkpoint.
 
-use std::{io, sync::Arc};
+use std::io;
 
 use ottla_storage::{DiskFile, SyncError};
 
@@ -15,57 +15,52 @@ const SINGLE_SYNCS: usize = 16;
 /// How many segments one turn at the gate writes back. Each has only a few changed pages.
 const SEGMENTS_IN_TURN: usize = 4;
 
-/// Syncs segment files and their directories.
-pub(crate) struct SegmentSync {
-    pub(crate) files: Arc<SegmentFiles>,
-}
-
-impl SegmentSync {
-    /// Makes everything in `dirty` durable.
-    pub(super) fn sync(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
+impl Dirty {
+    /// Makes the marked files and directories durable.
+    pub(super) fn sync(&self, files: &SegmentFiles, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
         // The system may have reported a failed write-back to the flusher. A sync does not report it again.
-        let synced = self.sync_files(dirty, backlog).and_then(|()| self.files.writeback().check());
+        let synced = self.sync_files(files, backlog).and_then(|()| files.writeback().check());
         if synced.is_err() {
             // The file system also reports the failure, once. Read that now, or it stops the next run.
-            let _ = self.files.disk().sync_fs(self.files.root());
+            let _ = files.disk().sync_fs(files.root());
         }
         synced
     }
 
-    fn sync_files(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
-        if dirty.segments.len() + dirty.dirs.len() > SINGLE_SYNCS {
-            self.write_back(dirty, backlog);
-            let synced = self.files.disk().sync_fs(self.files.root());
+    fn sync_files(&self, files: &SegmentFiles, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
+        if self.segments.len() + self.dirs.len() > SINGLE_SYNCS {
+            self.write_back(files, backlog);
+            let synced = files.disk().sync_fs(files.root());
             if !matches!(synced, Ok(false)) {
                 // Linux before 5.8 reports no failed write-back here, and later versions report only those
                 // since the start. Each file reports its own failures, whatever the range. A range of one
                 // byte avoids waiting for what the flusher is writing now. The other indexes are only hints.
-                let written = self.for_each_file(dirty, &[Part::Log, Part::TxnIndex], backlog, |file| {
+                let written = self.for_each_file(files, &[Part::Log, Part::TxnIndex], backlog, |file| {
                     file.wait_writeback(0, 1)
                 });
                 return synced.map_err(io::Error::from).and(written);
             }
         }
-        self.for_each_file(dirty, &Part::ALL, backlog, |file| file.sync())?;
-        for log in &dirty.dirs {
-            let _turn = self.files.gate.turn(backlog());
-            match self.files.disk().sync_dir(&self.files.dir(*log)) {
+        self.for_each_file(files, &Part::ALL, backlog, |file| file.sync())?;
+        for log in &self.dirs {
+            let _turn = files.gate.turn(backlog());
+            match files.disk().sync_dir(&files.dir(*log)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 done => done?,
             }
         }
-        if dirty.root { Ok(self.files.disk().sync_dir(self.files.root())?) } else { Ok(()) }
+        if self.root { Ok(files.disk().sync_dir(files.root())?) } else { Ok(()) }
     }
 
     /// Writes the cached pages of the files in turns, so that the sync of the file system has little left to do.
-    fn write_back(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) {
-        for some in Vec::from_iter(&dirty.segments).chunks(SEGMENTS_IN_TURN) {
-            let Some(_turn) = self.files.gate.turn(backlog()) else { continue };
+    fn write_back(&self, files: &SegmentFiles, backlog: &dyn Fn() -> Backlog) {
+        for some in Vec::from_iter(&self.segments).chunks(SEGMENTS_IN_TURN) {
+            let Some(_turn) = files.gate.turn(backlog()) else { continue };
             for write in [<dyn DiskFile>::start_writeback, <dyn DiskFile>::wait_writeback] {
                 for &&(log, base) in some {
-                    for file in Part::ALWAYS.into_iter().flat_map(|part| self.files.get(log, base, part)) {
+                    for file in Part::ALWAYS.into_iter().flat_map(|part| files.get(log, base, part)) {
                         // The check after the sync reports a failure.
-                        let _ = self.files.writeback().run(log, || write(file.as_ref(), 0, u32::MAX.into()));
+                        let _ = files.writeback().run(log, || write(file.as_ref(), 0, u32::MAX.into()));
                     }
                 }
             }
@@ -77,19 +72,19 @@ impl SegmentSync {
     /// write-back of a file until somebody reads it, so each skipped file could stop another run.
     fn for_each_file(
         &self,
-        dirty: &Dirty,
+        files: &SegmentFiles,
         parts: &[Part],
         backlog: &dyn Fn() -> Backlog,
         act: impl Fn(&dyn DiskFile) -> Result<(), SyncError>,
     ) -> io::Result<()> {
         let mut result = Ok(());
-        for (log, base) in &dirty.segments {
+        for (log, base) in &self.segments {
             for part in parts {
-                let _turn = self.files.gate.turn(backlog());
-                let done = match self.files.get(*log, *base, *part) {
+                let _turn = files.gate.turn(backlog());
+                let done = match files.get(*log, *base, *part) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                     Err(error) => Err(error),
-                    Ok(file) => self.files.writeback().run(*log, || act(file.as_ref())),
+                    Ok(file) => files.writeback().run(*log, || act(file.as_ref())),
                 };
                 result = result.and(done);
             }
@@ -100,7 +95,7 @@ impl SegmentSync {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::HashSet, num::NonZeroUsize, path::Path};
+    use std::{collections::HashSet, num::NonZeroUsize, path::Path, sync::Arc};
 
     use ottla_records::{LogId, Offset, TimestampMs};
     use ottla_storage::{Disk, LogSettings};
@@ -119,11 +114,10 @@ mod tests {
 
     const ROOT: &str = "/data";
 
-    fn segment_sync(disk: Arc<dyn Disk>) -> SegmentSync {
+    fn files_on(disk: Arc<dyn Disk>) -> Arc<SegmentFiles> {
         let root = Path::new(ROOT);
         disk.create_dir(&root.join("logs")).unwrap();
-        let files = Arc::new(SegmentFiles::new(disk, root.join("logs"), NonZeroUsize::MIN));
-        SegmentSync { files }
+        Arc::new(SegmentFiles::new(disk, root.join("logs"), NonZeroUsize::MIN))
     }
 
     /// The system reports lost bytes only once, to the flusher here. The sync of the checkpoint then
@@ -132,14 +126,14 @@ mod tests {
     fn no_checkpoint_counts_on_bytes_whose_write_back_has_failed() {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk), Failure::UnsyncedAsFull, u64::MAX);
-        let sync = segment_sync(Arc::new(failing.clone()));
+        let files = files_on(Arc::new(failing.clone()));
         let (log, base) = (LogId(1), Offset(0));
-        sync.files.create(log, base).unwrap();
+        files.create(log, base).unwrap();
         let dirty = Dirty { segments: HashSet::from([(log, base)]), ..Dirty::default() };
-        sync.sync(&dirty, &|| Backlog::NONE).unwrap();
-        let mut writer = SegmentWriter::new(sync.files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
+        dirty.sync(&files, &|| Backlog::NONE).unwrap();
+        let mut writer = SegmentWriter::new(files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
         let readers = Arc::new(Readers::new(
-            sync.files.clone(),
+            files.clone(),
             Arc::new(ottla_storage::ManualClock::at(0)),
             Arc::default(),
             Default::default(),
@@ -160,8 +154,8 @@ mod tests {
         writer
             .append(&written, &active, &LogSettings::default(), &[batch], mode, &mut Default::default())
             .unwrap_err();
-        sync.files.get(log, base, Part::Log).unwrap().sync().expect("the system reports it once");
-        sync.sync(&dirty, &|| Backlog::NONE).unwrap_err();
+        files.get(log, base, Part::Log).unwrap().sync().expect("the system reports it once");
+        dirty.sync(&files, &|| Backlog::NONE).unwrap_err();
     }
 
     /// Many files are synced by one call for the whole file system, which does not report every failure.
@@ -169,13 +163,13 @@ mod tests {
     fn a_checkpoint_of_many_files_finds_the_one_whose_write_back_has_failed() {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk), Failure::UnsyncedAsFull, u64::MAX);
-        let sync = segment_sync(Arc::new(failing.clone()));
-        let dirty = create_segments(&sync, SINGLE_SYNCS + 1);
-        sync.sync(&dirty, &|| Backlog::NONE).unwrap();
+        let files = files_on(Arc::new(failing.clone()));
+        let dirty = create_segments(&files, SINGLE_SYNCS + 1);
+        dirty.sync(&files, &|| Backlog::NONE).unwrap();
         // The sync of the file system succeeds, and a file checked after it has an error.
         for file in [1, dirty.segments.len() as u64] {
             failing.fail_after(file);
-            sync.sync(&dirty, &|| Backlog::NONE).unwrap_err();
+            dirty.sync(&files, &|| Backlog::NONE).unwrap_err();
         }
     }
 
@@ -183,8 +177,8 @@ mod tests {
     #[test]
     fn a_checkpoint_of_many_files_syncs_the_file_system_of_the_logs() {
         let disk = WriteErrors::new(Arc::new(SimDisk::recording(Path::new(ROOT))));
-        let sync = segment_sync(Arc::new(disk.clone()));
-        sync.sync(&create_segments(&sync, SINGLE_SYNCS + 1), &|| Backlog::NONE).unwrap();
+        let files = files_on(Arc::new(disk.clone()));
+        create_segments(&files, SINGLE_SYNCS + 1).sync(&files, &|| Backlog::NONE).unwrap();
         assert_eq!(disk.synced(), [Path::new(ROOT).join("logs")]);
     }
 
@@ -193,23 +187,23 @@ mod tests {
     fn errors_of_many_files_stop_one_checkpoint() {
         for segments in [2, SINGLE_SYNCS + 1] {
             let disk = WriteErrors::new(Arc::new(SimDisk::recording(Path::new(ROOT))));
-            let sync = segment_sync(Arc::new(disk.clone()));
-            let dirty = create_segments(&sync, segments);
+            let files = files_on(Arc::new(disk.clone()));
+            let dirty = create_segments(&files, segments);
             for (log, base) in &dirty.segments {
-                disk.add(sync.files.path(*log, *base, Part::Log));
+                disk.add(files.path(*log, *base, Part::Log));
             }
-            disk.add(sync.files.root().to_path_buf());
-            sync.sync(&dirty, &|| Backlog::NONE).unwrap_err();
+            disk.add(files.root().to_path_buf());
+            dirty.sync(&files, &|| Backlog::NONE).unwrap_err();
             assert_eq!(disk.unseen(), 0);
-            segment_sync(Arc::new(disk)).sync(&dirty, &|| Backlog::NONE).unwrap();
+            dirty.sync(&files_on(Arc::new(disk)), &|| Backlog::NONE).unwrap();
         }
     }
 
     /// Creates this many segments, each in its own log.
-    fn create_segments(sync: &SegmentSync, count: usize) -> Dirty {
+    fn create_segments(files: &SegmentFiles, count: usize) -> Dirty {
         let segments: HashSet<_> = (0..count as u64).map(|log| (LogId(log), Offset(0))).collect();
         for (log, base) in &segments {
-            sync.files.create(*log, *base).unwrap();
+            files.create(*log, *base).unwrap();
         }
         Dirty { segments, ..Dirty::default() }
     }

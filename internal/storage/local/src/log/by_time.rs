@@ -418,7 +418,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Searches again if retention has removed a segment meanwhile, or a signal has interrupted a system call.
+/// Searches again if retention has removed a segment meanwhile.
 fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> Attempt<T>) -> Result<T, ReadError> {
     retry("the segments were deleted during the search", || {
         if log.is_deleted() {
@@ -428,7 +428,7 @@ fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> Attempt<T>) -> Result<T
             let AttemptError::Failed(error) = error else { return AttemptError::Moved };
             let detail = format!("log {}: {error}", log.id()).into();
             AttemptError::Failed(match error.kind() {
-                ErrorKind::NotFound | ErrorKind::Interrupted => return AttemptError::Moved,
+                ErrorKind::NotFound => return AttemptError::Moved,
                 ErrorKind::InvalidData => ReadError::Damaged { offset: log.bounds().log_start, detail },
                 _ => ReadError::Failed(detail),
             })

@@ -26,12 +26,9 @@
 //!
 //! The first four are held during I/O, so a network thread never takes them.
 
-use std::{
-    ops::Deref,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use parking_lot::{Mutex, MutexGuard};
@@ -85,10 +82,8 @@ impl LocalLog {
     }
 }
 
-impl Deref for Lease<'_> {
-    type Target = Arc<LocalLog>;
-
-    fn deref(&self) -> &Self::Target {
+impl Lease<'_> {
+    pub(crate) fn log(&self) -> &Arc<LocalLog> {
         self.log
     }
 }

@@ -68,8 +68,8 @@ impl LocalLog {
     pub(super) fn moved_or(&self, offset: Offset, error: io::Error) -> AttemptError<io::Error> {
         match self.is_deleted() || self.view(|view| offset < view.flushed_end) {
             true => AttemptError::Moved,
-            // A search by time would try again after these kinds.
-            false if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Interrupted) => {
+            // A search by time would try again after this kind.
+            false if error.kind() == ErrorKind::NotFound => {
                 io::Error::other(format!("cannot read a sealed file: {error}")).into()
             }
             false => error.into(),

@@ -24,7 +24,7 @@ use crate::{
     log::{LocalLog, Logs},
     sealed,
     segment::files::{Part, SegmentFiles},
-    space::plan::Plan,
+    space::plan::DiskUsage,
     state::catalog::{CatalogFile, FileId, FileName},
     stopping::Stopping,
 };
@@ -165,7 +165,7 @@ impl Downloader {
 
     /// How many bytes downloads may add to the disk.
     fn room(&self) -> io::Result<u64> {
-        Ok(Plan::of(self.files.disk().space(self.files.root())?).download_bytes_max(self.disk_percent))
+        Ok(DiskUsage::of(self.files.disk().space(self.files.root())?).download_bytes_max(self.disk_percent))
     }
 
     fn download_group(&mut self, group: &[&CatalogFile]) -> io::Result<()> {

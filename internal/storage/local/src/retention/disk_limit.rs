@@ -26,7 +26,7 @@ use crate::{
     },
     segment::files::SegmentFiles,
     segment_sizes::SegmentSizes,
-    space::plan::{Levels, Plan},
+    space::plan::{DiskUsage, Levels},
     wal_files::ring::FILE_LEN,
 };
 
@@ -129,7 +129,7 @@ impl DiskLimit {
         let (unneeded, dead) = bytes.dead_in(&sealed_files, &sealed.space);
         // The temporary bytes can grow or shrink while the disk is asked.
         let (disk, root) = (self.files.disk(), self.files.root());
-        let (before, plan) = (removals.temporary_bytes(), Plan::of(disk.space(root)?));
+        let (before, plan) = (removals.temporary_bytes(), DiskUsage::of(disk.space(root)?));
         let removed = before.max(removals.temporary_bytes());
         drop(sealing);
         let temporary = removed + unneeded + dead;

@@ -19,7 +19,7 @@ use crate::{
     remover::disk_bytes,
     retention_queue::TieredGrowth,
     segment::{Segment, files::Part},
-    space::plan::{EvictionPlan, Plan, URGENT_BYTES_MIN},
+    space::plan::{DiskUsage, EvictionPlan, URGENT_BYTES_MIN},
 };
 
 /// Each segment costs memory for as long as the bucket has it, so local retention closes no smaller one.
@@ -115,7 +115,7 @@ impl Retention {
         logs.retain(|log| !log.is_deleted() && log.tiering().is_some_and(|it| !it.is_paused));
         let files = self.cleaner.files.clone();
         let freeing = self.removals.temporary_bytes();
-        let plan = Plan::of(files.disk().space(files.root())?).eviction(eviction.percent, freeing);
+        let plan = DiskUsage::of(files.disk().space(files.root())?).eviction(eviction.percent, freeing);
         let segment_bytes = self.keep_active_segments_small(&logs, &plan);
         self.queue.limit_tiered_growth(TieredGrowth { step_bytes: plan.step_bytes, segment_bytes });
 

@@ -18,7 +18,7 @@ use crate::{
     full_disk::is_full,
     log::{Lease, LocalLog},
     segment::Segment,
-    space::plan::Plan,
+    space::plan::DiskUsage,
 };
 
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
@@ -58,12 +58,12 @@ impl Retention {
 
     fn can_wait(&self) -> bool {
         let files = &self.cleaner.files;
-        files.disk().space(files.root()).map(Plan::of).is_ok_and(Plan::can_wait)
+        files.disk().space(files.root()).map(DiskUsage::of).is_ok_and(DiskUsage::can_wait)
     }
 
     fn shorten(&self, large: &LargeSegment, pauses: &mut Range<u32>) -> Result<(), CleanError> {
         let LargeSegment { log, segment, kept_bytes } = large;
-        let log = &log.try_lease().ok_or(CleanError::Busy)?;
+        let lease = &log.try_lease().ok_or(CleanError::Busy)?;
         let end = log.view(|view| view.end_of(segment)).ok_or(CleanError::LogChanged)?;
         if log.view(|view| view.active.is_none_or(|active| active.base < end)) {
             return Err(io::Error::other("the next segment cannot be created").into());
@@ -82,14 +82,15 @@ impl Retention {
             return Err(CleanError::Busy);
         }
         let closed = Closed { segment: segment.clone(), end };
-        match self.keep_end(log, &closed, *kept_bytes) {
+        match self.keep_end(lease, &closed, *kept_bytes) {
             // Producers have taken the space meanwhile.
-            Err(CleanError::Io(error)) if is_full(&error) => self.keep_end(log, &closed, kept_bytes / 4),
+            Err(CleanError::Io(error)) if is_full(&error) => self.keep_end(lease, &closed, kept_bytes / 4),
             done => done,
         }
     }
 
-    fn keep_end(&self, log: &Lease<'_>, closed: &Closed, kept_bytes: u64) -> Result<(), CleanError> {
+    fn keep_end(&self, lease: &Lease<'_>, closed: &Closed, kept_bytes: u64) -> Result<(), CleanError> {
+        let log = lease.log();
         let cut = self.cleaner.find_cut(&closed.segment, kept_bytes)?;
         if !(closed.segment.base()..closed.end).contains(&cut.offset) {
             return Err(CleanError::Io(ErrorKind::InvalidData.into()));
@@ -102,6 +103,6 @@ impl Retention {
         }
         // Cleaned segments must come first in their log.
         self.remove_segments(log);
-        self.cleaner.shorten(log, closed, cut)
+        self.cleaner.shorten(lease, closed, cut)
     }
 }

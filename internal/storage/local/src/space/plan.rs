@@ -20,7 +20,7 @@
 //! | varies | the record and one WAL file | A record that needs a WAL file of its own is refused. |
 //! | 0 | a write or the reserve finds no space or inode | The disk is full: records and new topics are refused. Dead letters may use 1/4 of the reserve, groups 1/2, and deletions all. Sorting has its own part. |
 //!
-//! The disk takes records again when the reserve is complete, and [`Plan::reserve_bytes`] are free besides.
+//! The disk takes records again when the reserve is complete, and [`DiskUsage::reserve_bytes`] are free besides.
 
 /// The smallest reserve: enough for the state database to mark topics as deleted, and for the checkpoint of a start.
 pub(super) const RESERVE_MIN: u64 = 4 << 20;
@@ -36,7 +36,7 @@ pub(crate) const URGENT_BYTES_MIN: u64 = 64 << 10;
 
 /// One measurement of a file system, in bytes. Its methods derive the limits from it; `file_len` is the length of a WAL file.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct DiskUsage {
     pub(crate) free: u64,
     pub(crate) size: u64,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Levels {
     pub(crate) newest: u64,
 }
 
-impl Plan {
+impl DiskUsage {
     /// Takes the result of `Disk::space`.
     pub(crate) fn of((free, size): (u64, u64)) -> Self {
         Self { free, size }
@@ -164,18 +164,18 @@ mod tests {
     #[test]
     fn each_rule_applies_from_its_threshold() {
         const M: u64 = 1 << 20;
-        let large = |free| Plan::of((free, 102_400 * M));
-        let small = Plan::of((50 * M, 100 * M));
+        let large = |free| DiskUsage::of((free, 102_400 * M));
+        let small = DiskUsage::of((50 * M, 100 * M));
         let least =
-            |holds: fn(Plan) -> bool| (0..4000).map(|it| it * M).find(|it| holds(large(*it))).unwrap();
-        let eviction = Plan::of((20_000_000, 100_000_000)).eviction(90, 2_000_000);
+            |holds: fn(DiskUsage) -> bool| (0..4000).map(|it| it * M).find(|it| holds(large(*it))).unwrap();
+        let eviction = DiskUsage::of((20_000_000, 100_000_000)).eviction(90, 2_000_000);
         for (name, found, expected) in [
             ("excess", eviction.excess, 10_500_000),
             ("eviction step", eviction.step_bytes, 750_000),
             ("waiting", eviction.waiting_max, 3_000_000),
             ("temporary", eviction.temporary_max, 5_000_000),
             ("active", eviction.active_bytes_max(4_000_000), 4_000_000),
-            ("no size", Plan::of((0, 0)).eviction(90, 0).excess, 0),
+            ("no size", DiskUsage::of((0, 0)).eviction(90, 0).excess, 0),
             ("download, limit", large(15_361 * M).download_bytes_max(Some(90)), M),
             ("download", large(4097 * M).download_bytes_max(None), M),
             ("download, small", small.download_bytes_max(None), 30 * M),
@@ -183,15 +183,15 @@ mod tests {
             ("tolerance", large(0).levels(90, 8 * M).tolerance, 5120 * M),
             ("limit, small", small.levels(99, 8 * M).limit, 84 * M),
             ("copy", small.copy_bytes_max(10 * M), 40 * M),
-            ("wait", least(Plan::can_wait), 3201 * M),
+            ("wait", least(DiskUsage::can_wait), 3201 * M),
             ("postpone", least(|it| it.may_postpone(8 * M)), 1024 * M),
             ("window", large(80).sorting_window_bytes(), 10),
             ("sort", least(|it| it.sorts_without_reserve(8 * M)), 32 * M),
-            ("backup", least(Plan::holds_for_backup), 1024 * M),
+            ("backup", least(DiskUsage::holds_for_backup), 1024 * M),
             ("short file", least(|it| it.fits_short_file(8 * M, 32 * M)), 32 * M),
             ("large file", least(|it| it.fits_large_file(9 * M, 8 * M)), 17 * M),
-            ("ring", Plan::of((0, 2000 * M)).default_ring_bytes(1024 * M), 100 * M),
-            ("reserve", Plan::of((0, 600 * M)).reserve_bytes(), 10 * M),
+            ("ring", DiskUsage::of((0, 2000 * M)).default_ring_bytes(1024 * M), 100 * M),
+            ("reserve", DiskUsage::of((0, 600 * M)).reserve_bytes(), 10 * M),
             ("compaction", cleaner_free_min(2048 * M, false), 64 * M),
             ("retention", cleaner_free_min(128 * M, true), M),
             ("sorting reserve", sorting_reserve_bytes(8 * M, 32, 9 * M), 66 * M),

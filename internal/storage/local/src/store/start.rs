@@ -33,7 +33,7 @@ use crate::{
     },
     keeper::{
         BackupHold, CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper,
-        SegmentSync, WAL_SYNC_INTERVAL,
+        WAL_SYNC_INTERVAL,
     },
     log::{LocalLog, Readers, view::LogView},
     options::Options,
@@ -45,7 +45,7 @@ use crate::{
     scrub::{ScrubState, Scrubber},
     sealed::space::has_several_file_systems,
     segment::{files::SegmentFiles, freeing::Freeing},
-    space::plan::Plan,
+    space::plan::DiskUsage,
     wal::{
         active_file::ActiveFile,
         appender::LocalAppender,
@@ -104,9 +104,8 @@ impl LogStore {
         clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io_error(&root.join(CLOCK_FILE)))?;
         let wal_max = match options.wal_max {
             Some(bytes) => bytes.min(RING_BYTES_MAX),
-            None => {
-                Plan::of(disk.space(&wal_dir).map_err(io_error(root))?).default_ring_bytes(RING_BYTES_MAX)
-            }
+            None => DiskUsage::of(disk.space(&wal_dir).map_err(io_error(root))?)
+                .default_ring_bytes(RING_BYTES_MAX),
         };
         recovered.report(&conditions);
         files.sealed.attach_broker(conditions.clone(), time.clone());
@@ -360,7 +359,7 @@ impl Start<'_> {
             checkpoint_writer: CheckpointWriter {
                 checkpoints,
                 files: files.clone(),
-                segments: SegmentSync { files: files.clone() },
+
                 flush_queue: store.flush_queue.clone(),
                 inbox: inbox.clone(),
                 logs: store.logs.clone(),

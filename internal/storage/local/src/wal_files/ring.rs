@@ -30,7 +30,7 @@ use crate::{
     disk::write_zeros,
     full_disk::is_full,
     gate::{Backlog, Gate},
-    space::plan::Plan,
+    space::plan::DiskUsage,
     system::system,
 };
 
@@ -220,7 +220,7 @@ impl Ring {
             && self
                 .disk
                 .space(&self.dir)
-                .is_ok_and(|space| Plan::of(space).fits_short_file(self.file_len, self.max_bytes));
+                .is_ok_and(|space| DiskUsage::of(space).fits_short_file(self.file_len, self.max_bytes));
         self
     }
 
@@ -313,7 +313,10 @@ impl Ring {
     fn create_large(&self, len: u64) -> Result<Spare, NoSpace> {
         // Do not begin a file that does not fit: until it is removed, no other write would find space. An
         // ordinary file must still fit beside it.
-        if self.disk.space(&self.dir).is_ok_and(|space| !Plan::of(space).fits_large_file(len, self.file_len))
+        if self
+            .disk
+            .space(&self.dir)
+            .is_ok_and(|space| !DiskUsage::of(space).fits_large_file(len, self.file_len))
         {
             return Err(NoSpace::DiskFull);
         }
