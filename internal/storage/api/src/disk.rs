@@ -118,6 +118,36 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     fn inodes(&self, _path: &Path) -> Option<(u64, u64)> {
         None
     }
+
+    /// A handle to the same disk that has this permission. The files that it opens do not inherit it. `None` if it makes no difference.
+    fn with_permission(&self, _: IoPermission) -> Option<Arc<dyn Disk>> {
+        None
+    }
+}
+
+/// Something that an ordinary handle to a disk or a file refuses to do. Caches keep only ordinary handles.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum IoPermission {
+    /// Waits for the bytes of a file that is only in a bucket. The damaged blocks of a segment read as zeros.
+    ReadBucket,
+    /// Waits for the bucket too, but fails at any damaged block.
+    ReadBucketStrictly,
+    /// Lets segments and the write-ahead log grow on a full disk, into the reserve for sorting.
+    UseSortingReserve,
+}
+
+impl dyn Disk {
+    /// Returns this disk with the permission, if one is given.
+    pub fn permit(self: Arc<Self>, permission: Option<IoPermission>) -> Arc<Self> {
+        permission.and_then(|it| self.with_permission(it)).unwrap_or(self)
+    }
+}
+
+impl dyn DiskFile {
+    /// Returns this file with the permission, if one is given.
+    pub fn permit(self: Arc<Self>, permission: Option<IoPermission>) -> Arc<Self> {
+        permission.and_then(|it| self.with_permission(it)).unwrap_or(self)
+    }
 }
 
 fn read_only() -> io::Error {
@@ -131,11 +161,15 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
 
     /// Like [`read_at`](Self::read_at), but reads only data that is already in memory. Returns `WouldBlock`
     /// if there is none at `at`, and may return fewer bytes than the file has.
-    fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize>;
+    fn read_at_nowait(&self, _buf: &mut [u8], _at: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
 
     /// Asks the system to load this range into memory, without waiting. This is only a hint: it does nothing
     /// if the system has no such call.
-    fn start_reading(&self, at: u64, len: u64) -> io::Result<()>;
+    fn start_reading(&self, _at: u64, _len: u64) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Writes all of `bufs`, one after another, at position `at`.
     fn write_all_at(&self, _bufs: &[IoSlice<'_>], _at: u64) -> io::Result<()> {
@@ -172,7 +206,14 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     }
 
     /// The file descriptor for `sendfile(2)`, if there is one.
-    fn as_fd(&self) -> Option<BorrowedFd<'_>>;
+    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// A handle to the same file that has this permission. `None` if it makes no difference.
+    fn with_permission(&self, _: IoPermission) -> Option<Arc<dyn DiskFile>> {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ pub use cluster::{
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
 pub use damage::{Damage, DamageReport};
-pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
+pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, IoPermission, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
     AppendError, Appended, Appender, BoxFuture, Delivery, DeliveryReceiver, EpochEnd, FileRange, FoundRecord,
