@@ -45,7 +45,7 @@ jobs:
           mkdir -p target/assets
           packaging/sources target/assets/ottla-glibc-sources-${{ matrix.platform }}.tar libc6-dev
       - name: Test storage
-        run: OTTLA_FULL_SWEEPS=1 cargo test --locked -p ottla-storage -p ottla-storage-local -p ottla-storage-tools
+        run: OTTLA_FULL_SWEEPS=1 cargo test --locked -p ottla-storage -p ottla-storage-files -p ottla-storage-state -p ottla-storage-local -p ottla-storage-tools
       - run: packaging/build
       - name: Compare the version with the tag
         if: github.event_name == 'push'

@@ -11,18 +11,16 @@ use std::{
     path::Path,
 };
 
+use ottla_storage_files::{
+    data_dir::{ACCESS_FILE, CLOCK_FILE, LENGTHS_FILE},
+    file_names::{BUCKET_FILE, LOCK_FILE},
+    watermark::MARKS,
+};
 use ottla_storage_local::{
     STATE_FILE,
-    formats::{
-        access::ACCESS_FILE,
-        backup_marks::LENGTHS_FILE,
-        clock::CLOCK_FILE,
-        directory::{BUCKET_FILE, LOCK_FILE, lock},
-        scrub::SCRUB_FILE,
-        topic_list::TOPIC_LIST,
-        watermark::MARKS,
-    },
+    formats::{SCRUB_FILE, lock},
 };
+use ottla_storage_state::TOPIC_LIST;
 use rustix::{
     fs::{Dir, Mode, OFlags, openat},
     io::Errno,

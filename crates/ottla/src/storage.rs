@@ -13,7 +13,8 @@ use ottla_storage_bucket::{
     OpenError,
     claims::{self, ClaimError},
 };
-use ottla_storage_local::{RealDisk, formats::backup_marks::is_incomplete};
+use ottla_storage_files::data_dir::is_incomplete;
+use ottla_storage_local::RealDisk;
 use ottla_storage_tools::{
     BackupError, backup,
     inspect::{self, Impact, InspectError},

@@ -301,7 +301,7 @@ fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     assert_eq!(foreign(&data), "");
 
     // The files of a running broker keep their owner.
-    let lock = fs::File::open(data.join(ottla_storage_local::formats::directory::LOCK_FILE)).unwrap();
+    let lock = fs::File::open(data.join(ottla_storage_files::file_names::LOCK_FILE)).unwrap();
     lock.lock().unwrap();
     fs::write(data.join("repair.new"), "").unwrap();
     assert!(!ottla(&["storage", "import", kafka, "--data"], &data).status.success());

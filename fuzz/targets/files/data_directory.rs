@@ -7,17 +7,17 @@ use ottla_records::{
     crc::{crc32c, crc32c_append},
 };
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, LogSettings};
-use ottla_storage_local::formats::{
-    backup_marks,
+use ottla_storage_files::{
     checkpoint::{self, Checkpoints},
-    scrub::Progress,
-    sealed::{self, SealedFile, SealedFiles, Unsorted},
-    segment::{self, Cleaned, Found, Walk},
-    topic_list::TopicList,
-    txn_index::{self, TxnIndex},
+    data_dir::{self, LENGTHS_FILE},
+    disk,
+    sealed::{self, SealedFile, Unsorted},
+    segment::{self, Cleaned, Found, TxnIndex, Walk},
     wal::{self, FileHeader, RecordHeader},
     watermark::Watermark,
 };
+use ottla_storage_local::formats::{Progress, SealedFiles, read_entries};
+use ottla_storage_state::TopicList;
 use ottla_testing_internal::SimDisk;
 
 use crate::with_batch_crcs;
@@ -118,7 +118,7 @@ pub fn segment(input: &[u8]) -> bool {
     }
     assert_eq!(end, len);
     let settings = LogSettings { index_interval_bytes: 100, ..LogSettings::default() };
-    segment::read_entries(&*file, Offset::ZERO, len, &settings, true).unwrap();
+    read_entries(&*file, Offset::ZERO, len, &settings, true).unwrap();
     segment::has_gap(&*file, Offset::ZERO, Offset(100)).unwrap();
     has_batch
 }
@@ -129,9 +129,9 @@ pub fn indexes(input: &[u8]) -> bool {
     let base = Offset(i64::from_be_bytes(*base));
     assert!(entries.as_chunks().0.iter().all(|it| segment::read_offset_entry(base, *it).0 >= base));
     assert!(entries.as_chunks().0.iter().all(|it| segment::read_time_entry(base, *it).1 >= base));
-    let ((disk, file), aborted) = (stored(&[]), Vec::from_iter(txn_index::entries(entries)));
+    let ((disk, file), aborted) = (stored(&[]), Vec::from_iter(segment::entries(entries)));
     TxnIndex::empty(base).append(&*file, &aborted).unwrap().check(&*file).unwrap();
-    assert!(txn_index::entries(&checkpoint::read_file(&disk, FILE.as_ref()).unwrap()).eq(aborted));
+    assert!(segment::entries(&disk::read_file(&disk, FILE.as_ref()).unwrap()).eq(aborted));
     true
 }
 
@@ -159,7 +159,7 @@ pub fn file_name(input: &[u8]) -> bool {
     let path = Path::new(&*name);
     let of_segment = segment::parse_name(path);
     assert!(of_segment.is_none_or(|(base, part)| segment::file_name(base, part) == name));
-    let numbers = [wal::number_of, checkpoint::number_of, sealed::directory_number, sealed::kept_number]
+    let numbers = [wal::number_of, checkpoint::number_of, sealed::directory_number, wal::kept_number]
         .map(|parse| parse(path).is_some());
     of_segment.is_some() || segment::parse_dir_name(path).is_some() || numbers.contains(&true)
 }
@@ -171,8 +171,8 @@ pub fn backup_lengths(input: &[u8]) -> bool {
     fs::create_dir(backup.path().join("checkpoint")).unwrap();
     fs::create_dir(&wal_dir).unwrap();
     fs::write(wal::path(&wal_dir, 1), []).unwrap();
-    fs::write(backup.path().join(backup_marks::LENGTHS_FILE), input).unwrap();
-    backup_marks::cut_file(backup.path()).inspect(|file| assert_eq!(file.parent(), Some(&*wal_dir))).is_some()
+    fs::write(backup.path().join(LENGTHS_FILE), input).unwrap();
+    data_dir::cut_file(backup.path()).inspect(|file| assert_eq!(file.parent(), Some(&*wal_dir))).is_some()
 }
 
 fn with_crc(input: &[u8]) -> Vec<u8> {

@@ -8,13 +8,8 @@ use std::{
 use ottla_client::block_on;
 use ottla_records::{ProducerId, TimestampMs};
 use ottla_storage::TopicStore;
-use ottla_storage_local::{
-    STATE_FILE, StateDb,
-    formats::{
-        state::{FoundLogs, Salvage},
-        state_pages::{FRAME, FRAME_HEADER, HEADER, PAGE, Seal, checksum, number},
-    },
-};
+use ottla_storage_local::{STATE_FILE, StateDb};
+use ottla_storage_state::{FRAME, FRAME_HEADER, FoundLogs, HEADER, PAGE, Salvage, Seal, checksum, number};
 
 const JOURNAL_FILE: &str = "state.db-wal";
 /// A database from before the checksums.

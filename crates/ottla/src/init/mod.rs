@@ -27,7 +27,7 @@ use ottla_server::{
     config::HostPort,
 };
 use ottla_storage::{AccessMark, Clock, SystemClock};
-use ottla_storage_local::formats::access::ACCESS_FILE;
+use ottla_storage_files::data_dir::ACCESS_FILE;
 
 use account::Account;
 use files::NewFiles;

@@ -5,7 +5,7 @@ use std::{fs, io, path::Path};
 use bytes::Bytes;
 use ottla_lean::SortedMap;
 use ottla_storage::BLOCK;
-use ottla_storage_local::formats::directory::RESERVE_FILE;
+use ottla_storage_files::file_names::RESERVE_FILE;
 
 /// The contents by relative path. The path of a directory ends with a slash.
 #[derive(Clone, Default, PartialEq)]

@@ -23,7 +23,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{BatchMut, Offset, ProducerEpoch, ProducerId, RecordBatch, Sequence};
-use ottla_storage_local::formats::watermark::WAL_MARK;
+use ottla_storage_files::watermark::WAL_MARK;
 use ottla_testing_internal::Op;
 
 use super::{

@@ -53,8 +53,7 @@ fn jobs_that_the_end_of_a_log_has_lost_count_once_and_restarts_keep_the_conditio
     for sql in [Some("UPDATE shares SET log_end = 8"), None] {
         web.broker.stop(Signal::TERM);
         if let Some(sql) = sql {
-            ottla_storage_local::formats::state::edit(&web.dir.path().join("ottla-data/state.db"), sql)
-                .unwrap();
+            ottla_storage_state::edit(&web.dir.path().join("ottla-data/state.db"), sql).unwrap();
         }
         web = Web::start_in(web.dir, &["--listen", "127.0.0.1:0"]);
         let group = web.get("/api/v1/groups/t");

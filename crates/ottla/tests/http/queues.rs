@@ -381,7 +381,7 @@ fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
 
     // Changes the header of a waiting record, and keeps the checksum of its page right.
     let sql = "UPDATE forwards SET batch = unhex(replace(hex(batch), hex('__dlq.errors.group'), hex('-_dlq.errors.group')))";
-    ottla_storage_local::formats::state::edit(&home.path().join("ottla-data/state.db"), sql).unwrap();
+    ottla_storage_state::edit(&home.path().join("ottla-data/state.db"), sql).unwrap();
     let output = binary().current_dir(&home).args(["storage", "check", "ottla-data"]).output().unwrap();
     assert!(
         String::from_utf8_lossy(&output.stdout).contains("table forwards has 1 damaged batches"),

@@ -4,8 +4,8 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use ottla_storage::BUCKET_TOKEN_KEY;
 use ottla_storage_local::{
+    bucket::{ObjectSource, PendingRead, Probe, RemoteError, RemoteOptions},
     catalog::ObjectId,
-    remote::{ObjectSource, PendingRead, Probe, RemoteError, RemoteOptions},
 };
 
 use crate::bucket::{Bucket, BucketError};

@@ -18,12 +18,13 @@ use ottla_records::{
 use ottla_simulator::simulate;
 use ottla_storage::{CleanerPace, Clock, Compaction, LogSettings, Produced, Stamp, Storage};
 use ottla_storage_bucket::{Bucket, cuts::Target, pieces::Pieces};
+use ottla_storage_files::segment::Part;
 use ottla_storage_local::{
     STATE_FILE, Sorting, StateDb,
     capture::files::{FileError, FileGroup, FileReader},
     catalog::{Catalog, CatalogFile, FileId, FileName, ObjectId},
-    formats::{segment::Part, state::edit},
 };
+use ottla_storage_state::edit;
 use ottla_storage_tools::repair::Repair;
 
 use crate::harness::{Machine, Store, batch, block_on, pass_seconds};

@@ -11,22 +11,16 @@ use bytes::BytesMut;
 use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{BLOCK, Disk, LogSettings};
-use rusqlite::Connection;
-
-use crate::{
+use ottla_storage_files::{
     checkpoint::{decode_frames, encode_frame, encode_header},
     disk::RealDisk,
-    segment::{
-        files::{Part, SegmentFiles, parse_name},
-        rebuild::rebuild,
-    },
-    state::StateDb,
-    wal::replay::scan,
-    wal_files::{
-        format::{FileHeader, FileHeaderError, RecordHeader},
-        records::read_record,
-    },
+    segment::{Part, parse_name},
+    wal::{FileHeader, FileHeaderError, RecordHeader, read_record, scan},
 };
+use ottla_storage_state::StateDb;
+use rusqlite::Connection;
+
+use crate::segment::{SegmentFiles, rebuild};
 
 fn golden(part: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1").join(part)
@@ -60,7 +54,7 @@ fn the_write_ahead_log() {
             written.encode(header.salt, entries.iter(), &mut again);
             assert_eq!(again, bytes[at..at + len], "{} at {at}", path.display());
             for entry in &entries {
-                kinds[usize::from(matches!(entry, crate::wal_files::format::Entry::LogStart { .. }))] += 1;
+                kinds[usize::from(matches!(entry, ottla_storage_files::wal::Entry::LogStart { .. }))] += 1;
             }
             at += record.len;
             lsn += 1;

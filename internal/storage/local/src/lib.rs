@@ -24,77 +24,43 @@
 //! - All background work gives way to commits at the `gate`.
 //! - `disk` and `system` make the system calls.
 
-mod access_file;
-mod aligned;
-mod arena;
-mod attached;
-mod backup_marks;
-mod bad_blocks;
-pub mod capture;
-mod causes;
+pub mod bucket;
 mod checkpoint;
-mod cleaner;
-mod clock_file;
 #[cfg(test)]
 mod closing_file;
-mod data_dir_parts;
-mod descriptors;
-mod dir_lock;
-mod disk;
-mod faults;
-mod file_names;
-mod flusher;
+mod commit;
+mod flush;
 pub mod formats;
-mod full_disk;
-mod gate;
 #[cfg(test)]
 mod golden;
-mod keeper;
-mod known_damage;
-mod listing_stores;
-mod local;
 mod log;
+mod maintenance;
 mod options;
-mod parent_dirs;
-mod pending_writes;
 mod recovery;
-pub mod remote;
 mod remote_access;
-mod remover;
-mod repair_swap;
-mod retention;
-mod retention_queue;
-mod rewrite_range;
-mod scrub;
-mod sealed;
+mod schedule;
 mod segment;
-mod segment_sizes;
 mod space;
-mod state;
-mod stopping;
 mod store;
-mod system;
-mod topic_list;
-mod uncached_file;
-mod uncopied;
 mod wal;
-mod wal_files;
-mod watched_disk;
-mod watermark;
+mod work_queues;
 #[cfg(test)]
 mod write_errors;
 
-pub use attached::AttachedBackup;
-pub use checkpoint::CheckpointError;
-pub use disk::RealDisk;
-pub use faults::FaultHandler;
-pub use file_names::STATE_FILE;
-pub use keeper::GoneHandler;
-pub use local::{LocalStorage, LocalStorageError};
-pub use log::LocalLog;
-pub use options::{Options, Sorting};
-pub use recovery::{KnownLogs, RecoveryError};
-pub use state::{StateDb, StateError, StateProblem, catalog};
-pub use store::{Environment, LogStore, OpenError};
-pub use system::{lower_priority, mapped_pages::handle_bus_errors};
-pub use wal::{appender::LocalAppender, replay::WalError};
+pub use ottla_storage_files::{
+    checkpoint::CheckpointError,
+    disk::{RealDisk, lower_priority},
+    faults::FaultHandler,
+    file_names::STATE_FILE,
+    wal::WalError,
+};
+pub use ottla_storage_state::{StateDb, StateError, StateProblem, catalog, handle_bus_errors};
+
+pub use self::{
+    checkpoint::GoneHandler,
+    commit::LocalAppender,
+    log::LocalLog,
+    options::{Options, Sorting},
+    recovery::{KnownLogs, RecoveryError},
+    store::{AttachedBackup, Environment, LocalStorage, LocalStorageError, LogStore, OpenError, capture},
+};

@@ -4,8 +4,7 @@ use std::{num::NonZeroUsize, time::Duration};
 
 use ottla_budget::WorkerLimits;
 use ottla_storage::PRODUCER_BYTES;
-
-use crate::wal_files::ring::FILE_LEN;
+use ottla_storage_files::wal::FILE_LEN;
 
 /// When postponed records are sorted into segments. All but the first way are for tests.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

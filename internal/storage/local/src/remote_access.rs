@@ -5,44 +5,7 @@
 use std::{cell::Cell, io, ops::Range};
 
 use ottla_storage::DiskFile;
-use thiserror::Error;
-
-/// Why a remote file cannot be read. As an [`io::Error`] it has the kind `Other`, so it never passes for a loss on the disk.
-#[derive(Clone, Debug, Error)]
-pub enum RemoteError {
-    #[error("{0}")]
-    Unavailable(String),
-    /// An object is damaged or missing.
-    #[error("{0}")]
-    Damaged(String),
-    /// The calling thread must not wait for the bucket.
-    #[error("the file is only in the bucket")]
-    NotLocal,
-}
-
-impl RemoteError {
-    pub fn of(error: &io::Error) -> Option<&Self> {
-        error.get_ref()?.downcast_ref()
-    }
-
-    pub(crate) fn is_damage(error: &io::Error) -> bool {
-        matches!(Self::of(error), Some(Self::Damaged(_)))
-    }
-
-    pub(crate) fn is_outage(error: &io::Error) -> bool {
-        matches!(Self::of(error), Some(Self::Unavailable(_)))
-    }
-
-    pub(crate) fn is_not_local(error: &io::Error) -> bool {
-        matches!(Self::of(error), Some(Self::NotLocal))
-    }
-}
-
-impl From<RemoteError> for io::Error {
-    fn from(error: RemoteError) -> Self {
-        Self::other(error)
-    }
-}
+use ottla_storage_files::disk::RemoteError;
 
 thread_local! {
     static IS_ALLOWED: Cell<bool> = const { Cell::new(false) };

@@ -3,7 +3,8 @@
 use std::{fs, path::Path, sync::Arc};
 
 use ottla_storage::{Clock, ManualClock, SeededRandom, Storage, SystemClock, clock_numbers::lowest_epoch};
-use ottla_storage_local::{Environment, LocalStorage, RealDisk, formats::clock::CLOCK_FILE};
+use ottla_storage_files::data_dir::CLOCK_FILE;
+use ottla_storage_local::{Environment, LocalStorage, RealDisk};
 use ottla_storage_tools::{backup, restore};
 use tempfile::tempdir;
 

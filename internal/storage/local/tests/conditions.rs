@@ -8,10 +8,8 @@ use ottla_storage::{
     Clock, Disk, ManualClock, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock,
     conditions::Conditions,
 };
-use ottla_storage_local::{
-    Environment, KnownLogs, LocalStorage, Options, RealDisk,
-    formats::watermark::{WAL_MARK, Watermark},
-};
+use ottla_storage_files::watermark::{WAL_MARK, Watermark};
+use ottla_storage_local::{Environment, KnownLogs, LocalStorage, Options, RealDisk};
 use ottla_testing_internal::{SimDisk, eventually};
 use tempfile::tempdir;
 

@@ -242,7 +242,7 @@ fn damages() -> Vec<(&'static str, Damage, Impact)> {
         files_of(dir, FIRST, suffix).pop().unwrap()
     }
     fn shell(dir: &Path, sql: &str) {
-        ottla_storage_local::formats::state::edit(&dir.join("state.db"), sql).unwrap();
+        ottla_storage_state::edit(&dir.join("state.db"), sql).unwrap();
     }
     fn cut(path: &Path, by: u64) {
         let file = fs::OpenOptions::new().write(true).open(path).unwrap();

@@ -10,13 +10,9 @@ use ottla_storage::{
     Access, AclRow, Disk, FileKind, NewTopic, ORDER_TOPIC, ORDER_VIEW, OffsetKey, OffsetRow, SchemaChange,
     SchemaKey, SecurityChange, SecurityRows, Storage, TopicRow, TopicState, UserRow,
 };
-use ottla_storage_local::{
-    LocalStorage, StateError,
-    formats::{
-        repair_swap,
-        state::{FoundLogs, GroupPart, ReadOnlyStateDb, Salvage, edit},
-    },
-};
+use ottla_storage_files::repair_swap;
+use ottla_storage_local::{LocalStorage, StateError};
+use ottla_storage_state::{FoundLogs, GroupPart, ReadOnlyStateDb, Salvage, edit};
 use ottla_storage_tools::{inspect, repair::Repair};
 use ottla_testing_internal::{NOTHING, PowerCut, SimDisk, scratch_dir};
 use tempfile::TempDir;

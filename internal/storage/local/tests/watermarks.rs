@@ -7,10 +7,8 @@ use std::{
 
 use ottla_records::{Offset, TopicId};
 use ottla_storage::{BLOCK, NewTopic, Storage};
-use ottla_storage_local::{
-    Options, RealDisk,
-    formats::watermark::{MARKS, WAL_MARK, Watermark},
-};
+use ottla_storage_files::watermark::{MARKS, WAL_MARK, Watermark};
+use ottla_storage_local::{Options, RealDisk};
 use ottla_storage_tools::{inspect, repair::Repair};
 use ottla_testing_internal::eventually;
 use tempfile::{TempDir, tempdir};

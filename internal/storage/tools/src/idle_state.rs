@@ -10,13 +10,13 @@ use std::{
 use ottla_storage::{
     AccessMark, IfMarked, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
 };
+use ottla_storage_files::{
+    data_dir::{DirLock, write_access},
+    repair_swap,
+};
 use ottla_storage_local::{
     LocalStorageError, RealDisk, RecoveryError, STATE_FILE, StateDb,
-    formats::{
-        access::write_access,
-        directory::{DirLock, lock, state_file},
-        repair_swap,
-    },
+    formats::{lock, state_file},
 };
 use thiserror::Error;
 

@@ -9,7 +9,8 @@ use std::{
 };
 
 use ottla_storage::{AccessMark, SecurityStore, UserRow};
-use ottla_storage_local::{RealDisk, formats::access::read_access};
+use ottla_storage_files::data_dir::read_access;
+use ottla_storage_local::RealDisk;
 use ottla_storage_tools::IdleState;
 
 /// An empty file. The tools for data directories know all names that begin like this one.

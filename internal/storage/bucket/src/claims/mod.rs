@@ -22,10 +22,8 @@ use std::{
 };
 
 use ottla_storage::Disk;
-use ottla_storage_local::{
-    Environment,
-    formats::{backup_marks::is_incomplete, directory::state_file},
-};
+use ottla_storage_files::data_dir::is_incomplete;
+use ottla_storage_local::{Environment, formats::state_file};
 
 pub use self::{
     error::ClaimError,

@@ -11,7 +11,7 @@ use std::{
 
 use ottla_records::crc::crc32c;
 use ottla_storage::{Access, BLOCK, Disk, FileKind};
-pub use ottla_storage_local::formats::directory::BUCKET_FILE;
+pub use ottla_storage_files::file_names::BUCKET_FILE;
 
 use super::ClaimError;
 

@@ -3,14 +3,9 @@
 use std::{io::ErrorKind, path::Path};
 
 use ottla_storage::Disk;
-use ottla_storage_local::{
-    STATE_FILE,
-    catalog::Catalog,
-    formats::{
-        directory::{DirLock, lock},
-        state::AdoptingDb,
-    },
-};
+use ottla_storage_files::data_dir::DirLock;
+use ottla_storage_local::{STATE_FILE, catalog::Catalog, formats::lock};
+use ottla_storage_state::AdoptingDb;
 
 use super::{
     ClaimError,

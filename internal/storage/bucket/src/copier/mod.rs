@@ -28,7 +28,7 @@ use ottla_storage::{
     BackupStatus, Clock,
     conditions::{Case, causes::NOT_RENEWED},
 };
-use ottla_storage_local::{AttachedBackup, Environment, LocalStorage, remote::RemoteFiles};
+use ottla_storage_local::{AttachedBackup, Environment, LocalStorage, bucket::RemoteFiles};
 use parking_lot::{Condvar, Mutex};
 
 pub use self::shared::CopyOptions;

@@ -20,6 +20,7 @@ use std::{io, sync::Arc};
 use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::Clock;
+use ottla_storage_files::segment::Part;
 use ottla_storage_local::{
     LocalStorage,
     capture::{
@@ -27,7 +28,6 @@ use ottla_storage_local::{
         files::{Coverage, FileGroup, Files},
     },
     catalog::{Catalog, CatalogChange, CatalogFile, FileName, base_number},
-    formats::segment::Part,
 };
 use parking_lot::Mutex;
 

@@ -6,10 +6,10 @@ use std::{
 };
 
 use ottla_records::LogId;
+use ottla_storage_files::segment::Part;
 use ottla_storage_local::{
     capture::files::{FileError, FileGroup, FileReader, Files, LocalFile, Snapshot},
     catalog::{CatalogChange, CatalogFile, FileId, FileName},
-    formats::segment::Part,
 };
 
 use super::{

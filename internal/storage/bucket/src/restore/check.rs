@@ -4,10 +4,9 @@ use std::{collections::HashSet, fmt, fs, path::Path};
 
 use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
-use ottla_storage_local::{
-    catalog::{Catalog, ObjectId},
-    formats::{backup_marks::UNFINISHED_STATE, state::AdoptingDb},
-};
+use ottla_storage_files::data_dir::UNFINISHED_STATE;
+use ottla_storage_local::catalog::{Catalog, ObjectId};
+use ottla_storage_state::AdoptingDb;
 
 use super::{
     download::each_piece,

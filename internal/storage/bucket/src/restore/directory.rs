@@ -10,17 +10,16 @@ use std::{
 };
 
 use ottla_storage::Disk;
+use ottla_storage_files::{
+    data_dir::{ACCESS_FILE, CLOCK_FILE, DirLock, UNFINISHED_STATE, is_incomplete},
+    file_names::LOCK_FILE,
+    watermark::CHECKPOINT_MARK,
+};
 use ottla_storage_local::{
     STATE_FILE,
-    formats::{
-        access::ACCESS_FILE,
-        backup_marks::{UNFINISHED_STATE, is_incomplete},
-        clock::CLOCK_FILE,
-        directory::{DirLock, LOCK_FILE, lock, sync_parents_during},
-        topic_list::{NEW_TOPIC_LIST, TOPIC_LIST},
-        watermark::CHECKPOINT_MARK,
-    },
+    formats::{lock, sync_parents_during},
 };
+use ottla_storage_state::{NEW_TOPIC_LIST, TOPIC_LIST};
 use ottla_storage_tools::{BackupError, target};
 
 use super::error::{RestoreError, failed};

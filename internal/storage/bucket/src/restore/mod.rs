@@ -20,14 +20,16 @@ use std::{collections::HashMap, fmt, io::IoSlice, path::Path, sync::Arc};
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Access, AccessMark, FileKind, TopicState};
+use ottla_storage_files::{
+    data_dir::{CLOCK_FILE, write_access},
+    segment::Part,
+};
 use ottla_storage_local::{
     Environment, Options, StateDb,
     catalog::{Catalog, CatalogFile, FileName},
-    formats::{
-        access::write_access, clock::CLOCK_FILE, restored::RestoredLogs, segment::Part, state::AdoptingDb,
-        topic_list::write_topic_list,
-    },
+    formats::RestoredLogs,
 };
+use ottla_storage_state::{AdoptingDb, write_topic_list};
 use ottla_storage_tools::target::fence_producers;
 
 pub use self::{

@@ -4,7 +4,7 @@ use std::{io, ops::Range, path::Path};
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::AccessMark;
-use ottla_storage_local::{Environment, Options, capture::StateCopy, formats::restored::RestoredLogs};
+use ottla_storage_local::{Environment, Options, capture::StateCopy, formats::RestoredLogs};
 
 use super::{
     directory::NewDirectory,

@@ -13,10 +13,8 @@ use ottla_storage_bucket::{
     cuts::Target,
     restore::{self, Approval, Progress, RestoreError, RestoreOptions, Restored},
 };
-use ottla_storage_local::{
-    Sorting, StateError,
-    formats::state::{ReadOnlyStateDb, TransactionPart},
-};
+use ottla_storage_local::{Sorting, StateError};
+use ottla_storage_state::{ReadOnlyStateDb, TransactionPart};
 use ottla_storage_tools::inspect;
 
 use self::scene::{PLAIN, Seen, TIME, fill, machine, seen, write_round};

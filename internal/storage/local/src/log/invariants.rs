@@ -51,9 +51,10 @@ mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use ottla_records::Offset;
+    use ottla_storage_files::faults::panic_message;
 
     use super::*;
-    use crate::{faults::panic_message, log::state::LogState};
+    use crate::log::state::LogState;
 
     #[test]
     fn no_checkpoint_and_no_removal_follows_a_broken_invariant() {

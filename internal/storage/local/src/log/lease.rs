@@ -34,7 +34,6 @@ use std::sync::{
 use parking_lot::{Mutex, MutexGuard};
 
 use super::LocalLog;
-use crate::segment::padding::Padding;
 
 #[derive(Default)]
 pub(super) struct SegmentLocks {
@@ -86,4 +85,15 @@ impl Lease<'_> {
     pub(crate) fn log(&self) -> &Arc<LocalLog> {
         self.log
     }
+}
+
+/// The end of a padded segment. The log's write lock guards it.
+#[derive(Debug, Default)]
+pub(crate) struct Padding {
+    /// Where the batches of the latest write end. They may not be published yet.
+    pub(crate) start: u64,
+    /// The bytes between the last whole block and `start`, unless the latest write went through the page cache.
+    pub(crate) last_block: Option<Vec<u8>>,
+    /// Whether the segment was written past the page cache since the flusher last looked.
+    pub(crate) is_in_use: bool,
 }

@@ -1,31 +1,13 @@
 //! A partition's log on this machine: its state in memory, and the lock around that state.
 
-mod by_time;
-mod content;
-mod copy;
-pub(crate) mod epochs;
-pub(crate) mod invariants;
-mod large_batches;
+mod damage;
+mod epochs;
+mod invariants;
 mod lease;
-mod log_file;
-pub(crate) mod offline;
 mod read;
-mod read_ahead;
-mod readers;
-mod remote_readers;
-mod reread;
-mod retry;
-mod seek;
 mod state;
-mod tail;
-pub(crate) mod transactions;
-mod unflushed;
 mod unsorted_rest;
-mod verify;
-pub(crate) mod view;
-mod wal_ahead;
-mod wal_demand;
-mod wal_run;
+mod view;
 
 use std::{
     collections::HashMap,
@@ -45,20 +27,18 @@ use ottla_storage::{
 use parking_lot::Mutex;
 
 pub(crate) use self::{
-    copy::CopyRead,
-    lease::{Lease, WriteLock},
-    log_file::LogFile,
-    readers::Readers,
-    tail::{note_flushed_damage, read_batch, read_blocks},
+    damage::{DamagedFile, DamagedRange, ENTRIES_MAX, KnownDamage, WAL_FILES, wal_file_name},
+    invariants::check_offsets,
+    lease::{Lease, Padding, WriteLock},
+    read::{
+        CopyRead, LogFile, Readers, fill_run, load, note_flushed_damage, open_run, read_batch, read_blocks,
+    },
     unsorted_rest::UnsortedRest,
-    wal_run::{fill_run, load, open_run},
+    view::{Location, TAIL_ENTRY_COST, TailEntry},
 };
-use self::{
-    lease::SegmentLocks,
-    state::LogState,
-    view::{LogView, TAIL_ENTRY_COST},
-};
-use crate::{known_damage::KnownDamage, segment::Segment};
+pub use self::{epochs::Epochs, read::read_sealed, view::LogView};
+use self::{lease::SegmentLocks, state::LogState};
+use crate::segment::Segment;
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.
 const RECENT_RUNS: u32 = 64;

@@ -13,18 +13,19 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, TimestampMs};
 use ottla_storage::Aborted;
+use ottla_storage_files::{
+    checkpoint::LogTransactions,
+    sealed::Unsorted,
+    segment::{ActiveSegment, TxnIndex},
+};
 use parking_lot::Mutex;
 
 use super::{
     invariants,
     lease::{Lease, WriteLock},
-    transactions::LogTransactions,
     view::{Location, LogView, TailEntry},
 };
-use crate::{
-    sealed::list::Unsorted,
-    segment::{ActiveSegment, Segment, txn_index::TxnIndex},
-};
+use crate::segment::Segment;
 
 /// An empty tail keeps space for this many batches.
 const TAIL_CAPACITY_MIN: usize = 4;

@@ -3,9 +3,10 @@
 use std::io;
 
 use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_storage_files::sealed::{SealedBatch, Unsorted};
 
 use super::view::LogView;
-use crate::sealed::{SealedFiles, directory::SealedBatch, list::Unsorted};
+use crate::wal::SealedFiles;
 
 /// The unsorted records of a log at one moment, without the first ones, which the caller has chosen to delete.
 #[derive(Clone, Copy, Debug)]

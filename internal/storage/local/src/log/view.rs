@@ -8,13 +8,15 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{AbortedSearch, LogBounds, Tiers};
-
-use crate::{
-    log::{epochs::Epochs, transactions::LogTransactions},
-    sealed::{directory::SealedBatch, list::Unsorted},
-    segment::{ActiveSegment, Segment, rolling::is_too_late, txn_index::TxnIndex},
-    wal_files::ring::WalFile,
+use ottla_storage_files::{
+    checkpoint::LogTransactions,
+    sealed::{SealedBatch, Unsorted},
+    segment::{ActiveSegment, TxnIndex},
+    wal::WalFile,
 };
+
+use super::epochs::Epochs;
+use crate::segment::{Segment, is_too_late};
 
 /// Memory for one unflushed batch, besides its bytes.
 pub(crate) const TAIL_ENTRY_COST: usize = size_of::<TailEntry>();

@@ -3,9 +3,8 @@
 use std::{io, path::PathBuf};
 
 use ottla_records::LogId;
+use ottla_storage_files::{checkpoint::CheckpointError, wal::WalError};
 use thiserror::Error;
-
-use crate::{checkpoint::CheckpointError, wal::replay::WalError};
 
 /// Why the store cannot be opened.
 #[derive(Debug, Error)]

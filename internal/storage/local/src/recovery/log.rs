@@ -5,26 +5,16 @@ use std::{io, path::PathBuf, sync::Arc};
 use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType};
 use ottla_storage::{LogSettings, Producers};
+use ottla_storage_files::{
+    checkpoint::{LogCheckpoint, LogTransactions},
+    segment::{self, Cleaned, OFFSET_ENTRY, Part, TIME_ENTRY, parse_name},
+    wal::{AppendEntry, Entry, Replayed},
+};
 
 use super::error::RecoveryError;
 use crate::{
-    checkpoint::LogCheckpoint,
-    log::{
-        epochs::Epochs,
-        invariants::check_offsets,
-        transactions::LogTransactions,
-        view::{LogView, TailEntry},
-    },
-    segment::{
-        Segment,
-        cleaned::Cleaned,
-        files::{self, Part, SegmentFiles, parse_name},
-        index::{OFFSET_ENTRY, TIME_ENTRY},
-        rebuild::{extend_indexes, rebuild},
-        swap,
-    },
-    wal::replay::Replayed,
-    wal_files::format::{AppendEntry, Entry},
+    log::{Epochs, LogView, TailEntry, check_offsets},
+    segment::{Segment, SegmentFiles, extend_indexes, list_log_dir, rebuild, recover_swap},
 };
 
 /// A log during recovery.
@@ -137,12 +127,12 @@ impl RecoveringLog {
         let dir = files.dir(id);
         let fail = |path: PathBuf| move |error| RecoveryError::Io { path, error };
         let mut names = if has_dir {
-            swap::names(files.disk().as_ref(), &dir).map_err(fail(dir.clone()))?
+            list_log_dir(files.disk().as_ref(), &dir).map_err(fail(dir.clone()))?
         } else {
             Vec::new()
         };
-        if names.iter().any(|name| files::is_temporary(name)) {
-            names = swap::recover(files, id, &names)
+        if names.iter().any(|name| segment::is_temporary(name)) {
+            names = recover_swap(files, id, &names)
                 .and_then(|()| files.disk().list(&dir))
                 .map_err(fail(dir.clone()))?;
         }
@@ -315,8 +305,9 @@ fn cut(files: &SegmentFiles, id: LogId, base: Offset, part: Part, len: u64) -> R
 
 #[cfg(test)]
 mod tests {
+    use ottla_storage_files::segment::ActiveSegment;
+
     use super::*;
-    use crate::segment::ActiveSegment;
 
     #[test]
     fn impossible_offsets_in_a_checkpoint_never_reach_an_open_log() {

@@ -15,25 +15,15 @@ use std::{
 use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{Access, BLOCK, Disk, FileKind, Producers, Random};
+use ottla_storage_files::{
+    checkpoint::{Checkpoint, Checkpoints, LogCheckpoint, decode_frames},
+    sealed::{Directory, SealedBatch, SealedFile, Unsorted, directory_path},
+    segment::{ActiveSegment, Part},
+    wal::{self, AppendEntry, Entry, FileHeader, RecordHeader, VERSION},
+};
 
 use super::log::follow_producer;
-use crate::{
-    checkpoint::{Checkpoint, Checkpoints, LogCheckpoint, decode_frames},
-    log::epochs::Epochs,
-    sealed::{
-        directory::{self, Directory, SealedBatch},
-        list::{SealedFile, Unsorted},
-    },
-    segment::{
-        ActiveSegment,
-        files::{Part, SegmentFiles},
-    },
-    wal::new_wal::NewWal,
-    wal_files::{
-        format::{AppendEntry, Entry, FileHeader, RecordHeader, VERSION},
-        ring,
-    },
-};
+use crate::{log::Epochs, segment::SegmentFiles, wal::NewWal};
 
 /// A sealed file ends with the batch that reaches this many bytes. Memory holds one file.
 const SEALED_BYTES: usize = 4 << 20;
@@ -208,9 +198,9 @@ impl RestoredLogs {
         let wal = self.root.join("wal");
         let create = |path: PathBuf| self.disk.open(&path, Access::CreateNew, FileKind::Cached);
         self.batches.lean_sort_by_key(|batch| (batch.log, batch.base));
-        Directory { file: create(directory::path(&wal, sequence))?, number: sequence }
+        Directory { file: create(directory_path(&wal, sequence))?, number: sequence }
             .write(&mut self.batches.drain(..))?;
-        let file = create(ring::path(&wal, number))?;
+        let file = create(wal::path(&wal, number))?;
         file.write_all_at(&[IoSlice::new(&head), IoSlice::new(&self.bytes)], 0)?;
         file.start_writeback(0, file_len)?;
         self.bytes.clear();

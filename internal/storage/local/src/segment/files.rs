@@ -12,45 +12,11 @@ use std::{
 use hashlink::LruCache;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
+use ottla_storage_files::segment::{Part, file_name, is_temporary, parse_name};
 use parking_lot::Mutex;
 
-use crate::{
-    gate::Gate,
-    sealed::SealedFiles,
-    segment::{Segment, writeback::Writeback},
-};
-
-/// One of the files of a segment.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Part {
-    /// Record batches.
-    Log,
-    /// The offset index.
-    Index,
-    TimeIndex,
-    /// The aborted transactions, if there are any.
-    TxnIndex,
-    /// The state of compaction, if it has written the segment.
-    Cleaned,
-}
-
-impl Part {
-    /// All of them.
-    pub const ALL: [Self; 5] = [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Cleaned];
-    /// Those that every segment has.
-    pub const ALWAYS: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
-
-    /// The extension of the file name.
-    pub fn suffix(self) -> &'static str {
-        match self {
-            Self::Log => "log",
-            Self::Index => "index",
-            Self::TimeIndex => "timeindex",
-            Self::TxnIndex => "txnindex",
-            Self::Cleaned => "cleaned",
-        }
-    }
-}
+use super::{Segment, writeback::Writeback};
+use crate::{schedule::Gate, wal::SealedFiles};
 
 /// The segment files of a data directory. Keeps as many of them open as configured.
 ///
@@ -368,37 +334,6 @@ fn push<K: Copy + Eq + Hash, V>(cache: &mut LruCache<K, V>, key: K, value: V) ->
     let must_evict = cache.len() == cache.capacity() && !cache.contains_key(&key);
     let evicted = if must_evict { cache.remove_lru() } else { None };
     cache.insert(key, value).map(|replaced| (key, replaced)).or(evicted)
-}
-
-/// Parses the name of a log's directory. Other spellings of a number, such as `+7` or `007`, are not log ids.
-pub fn parse_dir_name(name: &Path) -> Option<LogId> {
-    let name = name.to_str()?;
-    name.parse().ok().filter(|id: &u64| id.to_string() == name).map(LogId)
-}
-
-/// The name of a file in a log's directory.
-pub fn file_name(base: Offset, part: Part) -> String {
-    format!("{:020}.{}", base.0, part.suffix())
-}
-
-/// Parses a file name in a log's directory.
-pub fn parse_name(name: &Path) -> Option<(Offset, Part)> {
-    let (base, suffix) = name.to_str()?.split_once('.')?;
-    let part = Part::ALL.into_iter().find(|part| part.suffix() == suffix)?;
-    let digits = base.len() == 20 && base.bytes().all(|byte| byte.is_ascii_digit());
-    digits.then(|| Some((Offset(base.parse().ok()?), part)))?
-}
-
-/// Whether a file in a log's directory belongs to an unfinished swap.
-pub fn is_temporary(name: &Path) -> bool {
-    committed_base(name).is_some()
-        || (name.extension().is_some_and(|it| it == "new") && parse_name(&name.with_extension("")).is_some())
-}
-
-/// The base offset in the name of a `.swap` file.
-pub fn committed_base(name: &Path) -> Option<Offset> {
-    name.extension().filter(|it| *it == "swap")?;
-    Some(parse_name(&name.with_extension(Part::Cleaned.suffix()))?.0)
 }
 
 #[cfg(test)]

@@ -5,23 +5,13 @@
 //! checkpoint makes them durable and records their lengths. For batches that bypass the WAL, a WAL record does that.
 //! After a crash, bytes beyond these lengths are invalid, and recovery cuts them off.
 
-pub(crate) mod checked;
-pub(crate) mod cleaned;
-pub(crate) mod files;
-pub(crate) mod freeing;
-pub(crate) mod headers;
-pub(crate) mod index;
-pub(crate) mod index_writer;
-pub(crate) mod padding;
+mod checked;
+mod files;
 mod read_ahead_range;
-pub(crate) mod rebuild;
-pub(crate) mod rolling;
-pub(crate) mod seal;
+mod rebuild;
+mod rolling;
 pub(crate) mod swap;
-pub(crate) mod txn_index;
-pub(crate) mod verify;
-pub(crate) mod walk;
-pub(crate) mod writeback;
+mod writeback;
 
 use std::{
     io,
@@ -33,11 +23,21 @@ use std::{
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::DiskFile;
+use ottla_storage_files::segment::{ActiveSegment, Cleaned, Part, Seal};
 use parking_lot::{Mutex, MutexGuard};
 
-pub(crate) use self::read_ahead_range::ReadAheadStep;
-use self::{checked::Checked, cleaned::Cleaned, files::Part, read_ahead_range::ReadAheadRange, seal::Seal};
-pub use crate::wal_files::format::SegmentEnd;
+use self::{checked::Checked, read_ahead_range::ReadAheadRange};
+pub(crate) use self::{
+    checked::TRUST_PERIOD,
+    read_ahead_range::ReadAheadStep,
+    rebuild::{extend_indexes, rebuild_closed},
+    rolling::{UnflushedBatch, count_fitting, is_too_late, needs_new_segment},
+};
+pub use self::{
+    files::SegmentFiles,
+    rebuild::{read_entries, rebuild, write_entries},
+    swap::{SegmentPaths, list_log_dir, paths_after_swap, recover_swap},
+};
 
 /// The greatest timestamp of a closed segment has not been read since the start.
 const UNREAD: i64 = i64::MIN;
@@ -311,59 +311,6 @@ impl Segment {
         match (ahead.as_mut(), done) {
             (Some(ahead), Some(done)) => ahead.came_to(done),
             _ => *ahead = None,
-        }
-    }
-}
-
-/// Whether a batch may begin at `base` if the one before it ended at `expected`.
-pub(crate) fn may_follow(expected: Offset, base: Offset, has_gaps: bool) -> bool {
-    base == expected || (has_gaps && base > expected)
-}
-
-impl SegmentEnd {
-    /// The active segment with this length. All else stays as it was `before`, so the indexes lack the new batches.
-    pub fn extend(self, before: Option<ActiveSegment>) -> ActiveSegment {
-        let before = before.filter(|it| it.base == self.base).unwrap_or(ActiveSegment::empty(self.base));
-        ActiveSegment { len: self.len, ..before }
-    }
-}
-
-/// The state of the segment that is being written.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct ActiveSegment {
-    /// The offset of the first record.
-    pub base: Offset,
-    /// Length of the `.log` file in bytes.
-    pub len: u64,
-    /// Length of the `.index` file in bytes.
-    pub index_len: u64,
-    /// Length of the `.timeindex` file in bytes.
-    pub time_index_len: u64,
-    /// Bytes of batches since the last index entry.
-    pub(crate) since_index: u64,
-    /// The largest timestamp of the first batch, or the time of its append. It determines the age of the segment.
-    pub(crate) first_timestamp: TimestampMs,
-    /// The largest timestamp so far.
-    pub max_timestamp: TimestampMs,
-    /// The last offset of the batch that has `max_timestamp`.
-    pub(crate) max_timestamp_offset: Offset,
-    /// The timestamp of the last entry in the time index. Timestamps there increase.
-    pub(crate) indexed_timestamp: TimestampMs,
-}
-
-impl ActiveSegment {
-    /// A segment without records.
-    pub fn empty(base: Offset) -> Self {
-        Self {
-            base,
-            len: 0,
-            index_len: 0,
-            time_index_len: 0,
-            since_index: 0,
-            first_timestamp: TimestampMs::NONE,
-            max_timestamp: TimestampMs::NONE,
-            max_timestamp_offset: base,
-            indexed_timestamp: TimestampMs::NONE,
         }
     }
 }

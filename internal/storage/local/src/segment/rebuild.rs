@@ -4,16 +4,12 @@ use std::io::{self, IoSlice};
 
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{DiskFile, LogSettings};
-
-use crate::full_disk::is_full;
-use crate::segment::{
-    ActiveSegment, Segment,
-    files::{Part, SegmentFiles},
-    headers::Headers,
-    index_writer::{add_batch, add_time_entry},
-    seal::{BatchList, Seal},
-    walk::{Found, Walk},
+use ottla_storage_files::{
+    disk::is_full,
+    segment::{ActiveSegment, BatchList, Found, Headers, Part, Seal, Walk, add_batch, add_time_entry},
 };
+
+use super::{Segment, files::SegmentFiles};
 
 /// How many bytes of a sealed segment's index to write at a time.
 const PIECE: usize = 64 << 10;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::LogSettings;
-
-use crate::segment::ActiveSegment;
+use ottla_storage_files::segment::ActiveSegment;
 
 /// A batch that is about to be written into a segment.
 #[derive(Debug)]

@@ -16,13 +16,12 @@ use std::{
 use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, FileKind};
-
-use super::{
-    cleaned::Cleaned,
-    files::{Part, SegmentFiles, committed_base, file_name, is_temporary, parse_name},
-    walk::{Found, Walk},
+use ottla_storage_files::{
+    disk::unless_missing,
+    segment::{Cleaned, Found, Part, Walk, committed_base, file_name, is_temporary, parse_name},
 };
-use crate::disk::unless_missing;
+
+use super::files::SegmentFiles;
 
 /// The files of a log's segments, by base offset.
 pub type SegmentPaths = SortedMap<Offset, HashMap<Part, PathBuf>>;
@@ -67,7 +66,7 @@ pub(crate) fn discard(files: &SegmentFiles, log: LogId, base: Offset) -> io::Res
 }
 
 /// Finishes or discards an interrupted swap. `names` are the files of the log.
-pub fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io::Result<()> {
+pub fn recover_swap(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io::Result<()> {
     // A killed broker may have left its last step unsynced.
     files.disk().sync_dir(&files.dir(log))?;
     for base in names.iter().filter_map(|name| committed_base(name)) {
@@ -86,15 +85,15 @@ pub fn recover(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io::Resul
 }
 
 /// The names in a log's directory; none if it is missing.
-pub fn names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn list_log_dir(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
     match disk.list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         names => names,
     }
 }
 
-/// The segments that [`recover`] would leave, with the present paths of their files. Changes nothing.
-pub fn paths_after(disk: &dyn Disk, dir: &Path, names: &[PathBuf]) -> io::Result<SegmentPaths> {
+/// The segments that [`recover_swap`] would leave, with the present paths of their files. Changes nothing.
+pub fn paths_after_swap(disk: &dyn Disk, dir: &Path, names: &[PathBuf]) -> io::Result<SegmentPaths> {
     let mut paths = SegmentPaths::new();
     for (name, (base, part)) in names.iter().filter_map(|name| Some((name, parse_name(name)?))) {
         paths.entry(base).or_default().insert(part, dir.join(name));

@@ -14,51 +14,35 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{BLOCK, Clock, LogSettings, Producers, Random, TimeJudge, conditions::Conditions};
+use ottla_storage_files::{
+    checkpoint::{Checkpoints, LogCheckpoint},
+    data_dir::{CLOCK_FILE, ClockFile},
+    faults::Faults,
+    wal::{FILE_LEN, RING_BYTES_MAX, Scan, WalFile},
+    watermark::WAL_MARK,
+};
 
 use super::{Environment, LogStore, OpenError, Threads, millis};
 use crate::{
-    arena::{Arena, Piece},
-    checkpoint::{Checkpoints, LogCheckpoint},
-    cleaner::{Cleaner, CleanerTeam, Pacer},
-    clock_file::{CLOCK_FILE, ClockFile},
-    faults::Faults,
-    flusher::{
-        Flusher,
-        padded_logs::PaddedLogs,
-        policy::Policy,
-        queue::{Dirty, FlushQueue},
-        run_writer::RunWriter,
-        sorter::Sorter,
-        writer::SegmentWriter,
-    },
-    keeper::{
+    bucket::{Downloader, RemoteFiles},
+    checkpoint::{
         BackupHold, CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper,
         WAL_SYNC_INTERVAL,
     },
-    log::{LocalLog, Readers, view::LogView},
+    commit::{
+        ActiveFile, Bypass, BypassThreads, DurableEnd, LocalAppender, Sequencer, Spacing, WalInbox, WalWriter,
+    },
+    flush::{Flusher, PaddedLogs, Policy, RunWriter, SegmentWriter, Sorter},
+    log::{LocalLog, LogView, Readers},
+    maintenance::{
+        Cleaner, CleanerTeam, DiskLimit, Eviction, Freeing, Pacer, Remover, Retention, ScrubState, Scrubber,
+    },
     options::Options,
     recovery::{KnownLogs, Recovered, recover},
-    remote::{Downloader, RemoteFiles},
-    remover::Remover,
-    retention::{DiskLimit, Eviction, Retention},
-    retention_queue::RetentionSchedule,
-    scrub::{ScrubState, Scrubber},
-    sealed::space::has_several_file_systems,
-    segment::{files::SegmentFiles, freeing::Freeing},
-    space::plan::DiskUsage,
-    wal::{
-        active_file::ActiveFile,
-        appender::LocalAppender,
-        bypass::{Bypass, threads::BypassThreads},
-        durable_end::DurableEnd,
-        inbox::WalInbox,
-        replay::Scan,
-        sequencer::Sequencer,
-        spacing::Spacing,
-        writer::WalWriter,
-    },
-    wal_files::ring::{FILE_LEN, RING_BYTES_MAX, Ring, RingLengths, WalFile},
-    watermark::WAL_MARK,
+    segment::SegmentFiles,
+    space::DiskUsage,
+    wal::{Arena, Piece, Ring, RingLengths, has_several_file_systems},
+    work_queues::{Dirty, FlushQueue, RetentionSchedule},
 };
 
 impl LogStore {
@@ -66,7 +50,7 @@ impl LogStore {
     /// `gone` with each deleted log once nothing on the disk refers to it.
     ///
     /// # Errors
-    /// See [`RecoveryError`](crate::RecoveryError). The data that a later start needs is unchanged.
+    /// See [`RecoveryError`](crate::recovery::error::RecoveryError). The data that a later start needs is unchanged.
     pub fn open(
         environment: Environment,
         root: &Path,
@@ -127,7 +111,7 @@ impl LogStore {
         let scrubber = start.scrubber(&store, &durable_end).resume();
         let keeper = start.keeper(&store, checkpoints, clock_file, durable_end, deleted_logs);
         let bodies: [ThreadBody; 4] = [
-            Box::new(move || crate::wal::thread::run(wal_writer)),
+            Box::new(move || crate::commit::run(wal_writer)),
             Box::new(move || flusher.run()),
             Box::new(move || keeper.run()),
             Box::new(move || scrubber.run()),

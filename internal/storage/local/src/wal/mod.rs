@@ -1,18 +1,15 @@
-//! The write-ahead log (WAL). There is one for all partitions, and it determines the order of their changes.
+//! The files of the write-ahead log. `wal` writes them, and a log reads its newest batches from them.
 
-pub(crate) mod active_file;
-pub(crate) mod appender;
-mod arrivals;
-pub(crate) mod bypass;
-mod commit;
-mod deadline;
-mod deliveries;
-pub(crate) mod durable_end;
-pub(crate) mod inbox;
-pub(crate) mod intake;
-pub(crate) mod new_wal;
-pub(crate) mod replay;
-pub(crate) mod sequencer;
-pub(crate) mod spacing;
-pub(crate) mod thread;
-pub(crate) mod writer;
+mod arena;
+mod new_wal;
+mod ring;
+pub(crate) mod sealed;
+mod wakeup;
+
+pub(crate) use self::{
+    arena::{ARENA_BLOCK, Arena, Loan, Piece},
+    ring::{NoSpace, Pressure, Ring, RingLengths},
+    sealed::{FileName, SealedBatches, SealedSpace, has_several_file_systems},
+    wakeup::Doorbell,
+};
+pub use self::{new_wal::NewWal, sealed::SealedFiles};

@@ -9,15 +9,15 @@ use std::{
 use bytes::Bytes;
 use ottla_records::{BatchHeader, LogId};
 use ottla_storage::{BLOCK, Disk, Random};
+use ottla_storage_files::{
+    disk::AlignedBuffer,
+    sealed::SealedFile,
+    wal::{AppendEntry, Entry, RecordHeader, WalFile, record_len},
+};
 
-use crate::{
-    arena::Piece,
-    sealed::list::SealedFile,
-    wal_files::{
-        doorbell::Doorbell,
-        format::{AppendEntry, Entry, RecordHeader},
-        ring::{NoSpace, Ring, RingLengths, WalFile, record_len},
-    },
+use super::{
+    ring::{NoSpace, Ring, RingLengths},
+    wakeup::Doorbell,
 };
 
 /// About how many bytes of batches go into one record.
@@ -131,8 +131,8 @@ impl NewWal {
             len: u32::try_from(len).map_err(io::Error::other)?,
             entries: entries.len() as u32,
         };
-        let mut record = Piece::standalone(len);
-        let bytes = &mut record.as_mut_slice()[..len];
+        let mut record = AlignedBuffer::new(len);
+        let bytes = &mut record[..len];
         header.encode(file.header.salt, entries.iter(), &mut bytes[..head]);
         let end = head + self.data.len();
         bytes[head..end].copy_from_slice(&self.data);

@@ -10,8 +10,8 @@ use ottla_storage::{Log, OffsetKey, OffsetRow, Storage};
 use ottla_storage_local::{
     LocalStorage, Options, StateError,
     capture::{Capture, CaptureError, Captured, Moment, Since, StateCopy},
-    formats::state::{AdoptingDb, GroupPart, ReadOnlyStateDb},
 };
+use ottla_storage_state::{AdoptingDb, GroupPart, ReadOnlyStateDb};
 use ottla_testing_internal::scratch_dir;
 use tempfile::TempDir;
 
@@ -123,7 +123,7 @@ impl Copied {
         copy.finish()?;
         // A restore writes to the file before a broker verifies it.
         AdoptingDb::of_copy(path.clone()).unwrap().pause_retention().unwrap();
-        ottla_storage_local::formats::state::edit(&path, "").unwrap();
+        ottla_storage_state::edit(&path, "").unwrap();
         let read = ReadOnlyStateDb::open(&path).unwrap().groups(&mut |part: GroupPart<'_>| {
             if let GroupPart::Offset(row) = part {
                 offsets.push(row.offset.0);

@@ -13,8 +13,8 @@ use ottla_storage::{
 use ottla_storage_local::{
     Options, Sorting,
     capture::{CaptureError, Captured},
-    formats::state::edit,
 };
+use ottla_storage_state::edit;
 
 use self::copied::{Copied, check, pass};
 use crate::{

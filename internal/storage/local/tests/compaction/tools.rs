@@ -15,10 +15,8 @@ use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
     Storage, TimeQuery,
 };
-use ottla_storage_local::{
-    KnownLogs, Options, RealDisk,
-    formats::segment::{Cleaned, Seal},
-};
+use ottla_storage_files::segment::{Cleaned, Seal};
+use ottla_storage_local::{KnownLogs, Options, RealDisk};
 use ottla_storage_tools::{
     backup,
     inspect::{self, Impact},

@@ -12,15 +12,13 @@ use bytes::Bytes;
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerInstance};
 use ottla_storage::{BLOCK, Log, LogSettings, Storage};
-use ottla_storage_local::{
-    LocalStorage, Options, RealDisk, Sorting,
-    formats::{
-        checkpoint::{Checkpoint, Checkpoints},
-        directory::DirLock,
-        sealed::{SealedBatch, SealedFiles, directory_path},
-        wal,
-    },
+use ottla_storage_files::{
+    checkpoint::{Checkpoint, Checkpoints},
+    data_dir::DirLock,
+    sealed::{SealedBatch, directory_path},
+    wal,
 };
+use ottla_storage_local::{LocalStorage, Options, RealDisk, Sorting, formats::SealedFiles};
 use ottla_storage_tools::{
     backup,
     inspect::{self, Impact, Problem},

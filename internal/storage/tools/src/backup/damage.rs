@@ -9,9 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage_local::{
-    CheckpointError, RecoveryError, STATE_FILE, StateError, WalError, formats::backup_marks::UNFINISHED_STATE,
-};
+use ottla_storage_files::data_dir::UNFINISHED_STATE;
+use ottla_storage_local::{CheckpointError, RecoveryError, STATE_FILE, StateError, WalError};
 
 use super::{
     Backup, BackupError,

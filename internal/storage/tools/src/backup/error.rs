@@ -5,10 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage_local::{
-    CheckpointError, RecoveryError, StateError,
-    formats::backup_marks::{CUT, DELETE_INCOMPLETE},
-};
+use ottla_storage_files::data_dir::{CUT, DELETE_INCOMPLETE};
+use ottla_storage_local::{CheckpointError, RecoveryError, StateError};
 use thiserror::Error;
 
 use crate::inspect::InspectError;

@@ -40,20 +40,13 @@ use std::{
 
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Clock, Disk, STORED_TIME_BYTES, SystemClock, TopicState};
-use ottla_storage_local::{
-    KnownLogs, RealDisk, STATE_FILE, StateDb,
-    formats::{
-        access::{read_access, write_access},
-        backup_marks::{UNFINISHED_STATE, cut_file},
-        checkpoint::{self, Checkpoint, Checkpoints},
-        clock::CLOCK_FILE,
-        directory::DirLock,
-        recovery::known_logs,
-        state::{AdoptingDb, ReadOnlyStateDb},
-        topic_list::{check_database, write_topic_list},
-        watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
-    },
+use ottla_storage_files::{
+    checkpoint::{self, Checkpoint, Checkpoints},
+    data_dir::{CLOCK_FILE, DirLock, UNFINISHED_STATE, cut_file, read_access, write_access},
+    watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
 };
+use ottla_storage_local::{KnownLogs, RealDisk, STATE_FILE, StateDb, formats::known_logs};
+use ottla_storage_state::{AdoptingDb, ReadOnlyStateDb, check_database, write_topic_list};
 
 pub use self::error::BackupError;
 use self::{

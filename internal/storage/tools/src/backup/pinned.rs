@@ -14,10 +14,8 @@ use std::{
 use ottla_lean::SortedMap;
 use ottla_records::Offset;
 use ottla_storage::Disk;
-use ottla_storage_local::formats::segment::{
-    Part,
-    swap::{self, SegmentPaths},
-};
+use ottla_storage_files::segment::Part;
+use ottla_storage_local::formats::{SegmentPaths, list_log_dir, paths_after_swap};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{BackupError, error::failed, open_if_exists};
@@ -165,7 +163,7 @@ pub(super) fn identities(
 }
 
 fn paths_until(disk: &dyn Disk, dir: &Path, last: Offset) -> io::Result<SegmentPaths> {
-    let mut paths = swap::paths_after(disk, dir, &swap::names(disk, dir)?)?;
+    let mut paths = paths_after_swap(disk, dir, &list_log_dir(disk, dir)?)?;
     paths.retain(|base, _| *base <= last);
     Ok(paths)
 }

@@ -5,7 +5,7 @@
 
 use std::{collections::HashSet, path::PathBuf};
 
-use ottla_storage_local::formats::{
+use ottla_storage_files::{
     sealed::{SealedFile, directory_number, directory_path},
     wal::{number_of, path},
 };

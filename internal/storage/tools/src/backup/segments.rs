@@ -8,13 +8,11 @@ use std::{
 
 use ottla_lean::SortedSet;
 use ottla_records::{LogId, Offset};
-use ottla_storage_local::{
-    KnownLogs,
-    formats::{
-        checkpoint::{Checkpoint, LogCheckpoint},
-        segment::{Part, file_name, parse_dir_name, parse_name},
-    },
+use ottla_storage_files::{
+    checkpoint::{Checkpoint, LogCheckpoint},
+    segment::{Part, file_name, parse_dir_name, parse_name},
 };
+use ottla_storage_local::KnownLogs;
 
 use super::{
     Backup, BackupError,

@@ -10,14 +10,8 @@ use std::{
 };
 
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_local::{
-    STATE_FILE,
-    formats::{
-        access::ACCESS_FILE,
-        backup_marks::{UNFINISHED_STATE, is_incomplete},
-        directory::is_unused,
-    },
-};
+use ottla_storage_files::data_dir::{ACCESS_FILE, UNFINISHED_STATE, is_incomplete, is_unused};
+use ottla_storage_local::STATE_FILE;
 
 use super::error::{BackupError, failed};
 pub use super::transactions::fence_producers;

@@ -8,14 +8,9 @@ use std::{collections::HashSet, path::Path};
 
 use ottla_records::{ProducerInstance, TimestampMs};
 use ottla_storage::TransactionRow;
-use ottla_storage_local::{
-    KnownLogs, Options, StateError,
-    formats::{
-        checkpoint::Checkpoints,
-        recovery::replay,
-        state::{AdoptingDb, ReadOnlyStateDb, TransactionPart},
-    },
-};
+use ottla_storage_files::checkpoint::Checkpoints;
+use ottla_storage_local::{KnownLogs, Options, StateError, formats::replay};
+use ottla_storage_state::{AdoptingDb, ReadOnlyStateDb, TransactionPart};
 
 use super::{Backup, BackupError};
 use crate::repair::aborted_row;

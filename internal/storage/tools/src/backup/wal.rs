@@ -11,7 +11,7 @@
 use std::{collections::HashSet, mem};
 
 use ottla_records::{BatchHeader, LogId, ProducerId};
-use ottla_storage_local::formats::{
+use ottla_storage_files::{
     checkpoint::{Checkpoint, LogCheckpoint},
     wal::{AppendEntry, Entry},
     watermark::WAL_MARK,

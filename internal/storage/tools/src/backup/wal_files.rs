@@ -12,17 +12,14 @@ use bytes::Bytes;
 use ottla_lean::SortedMap;
 use ottla_records::BatchHeader;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
-use ottla_storage_local::{
-    RealDisk,
-    formats::{
-        checkpoint::Checkpoint,
-        sealed::keep_mark,
-        wal::{
-            Entry, FileHeader, LONGEST_FILE, RecordHeader, find_later, number_of, path, read_aligned,
-            read_blocks, read_header, read_record,
-        },
+use ottla_storage_files::{
+    checkpoint::Checkpoint,
+    wal::{
+        Entry, FileHeader, LONGEST_FILE, RecordHeader, find_later, keep_mark, number_of, path, read_aligned,
+        read_blocks, read_header, read_record,
     },
 };
+use ottla_storage_local::RealDisk;
 
 use super::{
     BackupError,

@@ -5,26 +5,23 @@ use std::{collections::HashSet, fs, io::ErrorKind, path::Path, sync::Arc};
 use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Access, Disk, FileKind, LogSettings, TopicState};
+use ottla_storage_files::{
+    checkpoint::{self, Checkpoints},
+    data_dir::{
+        ACCESS_FILE, CLOCK_FILE, CUT, DELETE_INCOMPLETE, DataDirParts, LENGTHS_FILE, cut_file, is_incomplete,
+    },
+    file_names::{BUCKET_FILE, LOCK_FILE},
+    repair_swap,
+    sealed::directory_number,
+    segment::{Cleaned, Part, TxnIndex, file_name, parse_dir_name, parse_name},
+    wal::{self, kept_number},
+    watermark::MARKS,
+};
 use ottla_storage_local::{
     CheckpointError, KnownLogs, Options, RecoveryError, STATE_FILE, StateError, WalError,
-    formats::{
-        access::ACCESS_FILE,
-        backup_marks::{CUT, DELETE_INCOMPLETE, LENGTHS_FILE, cut_file, is_incomplete},
-        checkpoint::{self, Checkpoints},
-        clock::CLOCK_FILE,
-        directory::{BUCKET_FILE, DataDirParts, LOCK_FILE},
-        recovery::{LogView, RecoveringLog, known_logs, replay},
-        repair_swap,
-        scrub::SCRUB_FILE,
-        sealed::{directory_number, kept_number},
-        segment::{Cleaned, Part, SegmentFiles, file_name, parse_dir_name, parse_name},
-        state::ReadOnlyStateDb,
-        topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, check_database},
-        txn_index::TxnIndex,
-        wal,
-        watermark::MARKS,
-    },
+    formats::{LogView, RecoveringLog, SCRUB_FILE, SegmentFiles, known_logs, replay},
 };
+use ottla_storage_state::{NEW_TOPIC_LIST, ReadOnlyStateDb, TOPIC_LIST, check_database};
 
 use super::{
     data_dir::{self, DIRS, is_data_dir, sorted},

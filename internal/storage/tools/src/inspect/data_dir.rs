@@ -7,13 +7,8 @@ use std::{
 };
 
 use ottla_storage::Disk;
-use ottla_storage_local::{
-    STATE_FILE,
-    formats::{
-        directory::{DirLock, LOCK_FILE},
-        repair_swap,
-    },
-};
+use ottla_storage_files::{data_dir::DirLock, file_names::LOCK_FILE, repair_swap};
+use ottla_storage_local::STATE_FILE;
 
 use super::error::{InspectError, unreadable};
 

@@ -10,13 +10,11 @@ use std::{
 
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
-use ottla_storage_local::{
-    RealDisk,
-    formats::{
-        directory::read_around_bad_blocks,
-        segment::{file_name, parse_dir_name, parse_name, swap},
-    },
+use ottla_storage_files::{
+    disk::read_around_bad_blocks,
+    segment::{self, file_name, parse_dir_name, parse_name},
 };
+use ottla_storage_local::{RealDisk, formats::paths_after_swap};
 
 use super::error::{InspectError, unreadable};
 
@@ -41,16 +39,16 @@ impl ReadOnlyDisk {
         let dirs = ids.iter().filter(|id| parse_dir_name(id).is_some()).map(|id| logs.join(id));
         for dir in dirs.filter(|dir| dir.is_dir()) {
             let mut names = disk.list(&dir).map_err(unreadable(&dir))?;
-            if !names.iter().any(|name| swap::is_temporary(name)) {
+            if !names.iter().any(|name| segment::is_temporary(name)) {
                 continue;
             }
             let mut shown = HashMap::new();
-            for (base, parts) in swap::paths_after(&disk, &dir, &names).map_err(unreadable(&dir))? {
+            for (base, parts) in paths_after_swap(&disk, &dir, &names).map_err(unreadable(&dir))? {
                 shown.extend(
                     parts.into_iter().map(|(part, path)| (PathBuf::from(file_name(base, part)), path)),
                 );
             }
-            names.retain(|name| parse_name(name).is_none() && !swap::is_temporary(name));
+            names.retain(|name| parse_name(name).is_none() && !segment::is_temporary(name));
             shown.extend(names.iter().map(|name| (name.clone(), dir.join(name))));
             disk.swapped.insert(dir, shown);
         }

@@ -9,29 +9,23 @@ use std::{
 
 use ottla_records::{Offset, Outcome};
 use ottla_storage::{Access, BLOCK, Disk, FileKind};
-use ottla_storage_local::{
-    STATE_FILE,
-    formats::{
-        access::ACCESS_FILE,
-        checkpoint::{self, decode_frames},
-        clock::CLOCK_FILE,
-        directory::{BUCKET_FILE, LOCK_FILE, RESERVE_FILE},
-        scrub::SCRUB_FILE,
-        sealed::{Directory, SealedBatch, SealedFile, directory_number},
-        segment::{
-            Cleaned, Entries, Found, OFFSET_ENTRY, Part, Seal, TIME_ENTRY, Walk, is_padding, parse_name,
-            read_offset_entry, read_time_entry, swap,
-        },
-        state::{GroupPart, ReadOnlyStateDb},
-        topic_list::TOPIC_LIST,
-        txn_index::{self, MARKER_MAX, TXN_ENTRY},
-        wal::{
-            Entry, FileHeader, FileHeaderError, LONGEST_FILE, RecordHeader, find_later, read_blocks,
-            read_record,
-        },
-        watermark::{MARKS, Watermark},
+use ottla_storage_files::{
+    checkpoint::{Increment, decode_frames},
+    data_dir::{ACCESS_FILE, CLOCK_FILE},
+    disk,
+    file_names::{BUCKET_FILE, LOCK_FILE, RESERVE_FILE},
+    sealed::{Directory, SealedBatch, SealedFile, directory_number},
+    segment::{
+        self, Cleaned, Entries, Found, MARKER_MAX, OFFSET_ENTRY, Part, Seal, TIME_ENTRY, TXN_ENTRY, Walk,
+        is_padding, parse_name, read_offset_entry, read_time_entry,
     },
+    wal::{
+        Entry, FileHeader, FileHeaderError, LONGEST_FILE, RecordHeader, find_later, read_blocks, read_record,
+    },
+    watermark::{MARKS, Watermark},
 };
+use ottla_storage_local::{STATE_FILE, formats::SCRUB_FILE};
+use ottla_storage_state::{GroupPart, ReadOnlyStateDb, TOPIC_LIST};
 
 use super::{
     data_dir::{self, DIRS, is_data_dir, sorted},
@@ -241,7 +235,7 @@ impl Dump<'_> {
         self.line(format_args!("{}: aborted transactions, {len} bytes", path.display()))?;
         let mut entries = Entries::<TXN_ENTRY>::new(file.as_ref(), len);
         while let Some(entry) = entries.next().map_err(unreadable(path))? {
-            for aborted in txn_index::entries(&entry) {
+            for aborted in segment::entries(&entry) {
                 self.line(format_args!("  {}", show::aborted(&aborted)))?;
             }
         }
@@ -395,7 +389,7 @@ impl Dump<'_> {
     }
 
     fn checkpoint(&mut self, path: &Path) -> Result<(), InspectError> {
-        let bytes = checkpoint::read_file(&self.disk, path).map_err(unreadable(path))?;
+        let bytes = disk::read_file(&self.disk, path).map_err(unreadable(path))?;
         let len = bytes.len();
         self.line(format_args!("{}: checkpoint, {len} bytes", path.display()))?;
         let (mut number, mut failed) = (0, None);
@@ -417,7 +411,7 @@ impl Dump<'_> {
         }
     }
 
-    fn frame(&mut self, number: u64, at: usize, frame: &checkpoint::Increment) -> Result<(), InspectError> {
+    fn frame(&mut self, number: u64, at: usize, frame: &Increment) -> Result<(), InspectError> {
         self.line(format_args!(
             "  frame={number} position={at} replay_from={} epoch={} clean={} changed={} removed={}",
             frame.replay_from,
@@ -482,9 +476,9 @@ fn base(path: &Path) -> Option<Offset> {
 /// The name of a file. For a file of a swap, the name that it will get.
 fn final_name(path: &Path) -> PathBuf {
     let name = Path::new(path.file_name().unwrap_or_default());
-    match swap::committed_base(name) {
+    match segment::committed_base(name) {
         Some(_) => name.with_extension(Part::Cleaned.suffix()),
-        None if swap::is_temporary(name) => name.with_extension(""),
+        None if segment::is_temporary(name) => name.with_extension(""),
         None => name.to_path_buf(),
     }
 }

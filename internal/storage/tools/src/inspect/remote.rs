@@ -7,12 +7,9 @@ use std::{
 };
 
 use ottla_storage::Disk;
-use ottla_storage_local::{
-    StateError,
-    catalog::CatalogFile,
-    formats::{directory::BUCKET_FILE, segment::Part, state::ReadOnlyStateDb},
-    remote::disk_without_bucket,
-};
+use ottla_storage_files::{file_names::BUCKET_FILE, segment::Part};
+use ottla_storage_local::{StateError, bucket::disk_without_bucket, catalog::CatalogFile};
+use ottla_storage_state::ReadOnlyStateDb;
 
 use super::error::InspectError;
 

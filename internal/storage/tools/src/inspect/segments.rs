@@ -7,7 +7,7 @@ use std::{
 
 use ottla_records::Offset;
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_local::formats::segment::{Cleaned, Finding, LOST_CLEANED, Part, SegmentToVerify};
+use ottla_storage_files::segment::{Cleaned, Finding, LOST_CLEANED, Part, SegmentToVerify};
 
 use super::{
     error::{InspectError, unreadable},

@@ -7,15 +7,13 @@ use ottla_storage::{
     Aborted, Destination, GroupRow, MemberRow, OffsetKey, OffsetRow, ProducerEntry, RouteSummary, SchemaKey,
     SchemaRow, ShareRow, TopicRow, TopicState,
 };
-use ottla_storage_local::formats::{
-    checkpoint::LogCheckpoint,
-    recovery::LogTransactions,
+use ottla_storage_files::{
+    checkpoint::{LogCheckpoint, LogTransactions},
     sealed::Unsorted,
-    segment::Fault,
-    state::TransactionPart,
-    txn_index::TxnIndex,
+    segment::{Fault, TxnIndex},
     wal::{AppendEntry, Entry},
 };
+use ottla_storage_state::TransactionPart;
 
 /// A batch, without its position.
 pub(super) struct Batch<'a>(pub(super) &'a BatchHeader);

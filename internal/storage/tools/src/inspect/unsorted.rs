@@ -11,12 +11,11 @@ use std::{
 
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, Offset};
-use ottla_storage_local::formats::{
-    recovery::LogView,
-    sealed::{Directory, SealedBatch, SealedFile, directory_path, read_sealed},
-    segment::SegmentFiles,
+use ottla_storage_files::{
+    sealed::{Directory, SealedBatch, SealedFile, directory_path},
     wal,
 };
+use ottla_storage_local::formats::{LogView, SegmentFiles, read_sealed};
 
 use super::{
     error::{InspectError, unreadable},

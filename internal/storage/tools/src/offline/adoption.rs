@@ -13,17 +13,17 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{Disk, GroupKind, TopicRow, TransactionRow};
+use ottla_storage_files::{
+    checkpoint::{Checkpoint, Checkpoints, LogCheckpoint},
+    data_dir::{DataDirParts, DirLock},
+    repair_swap,
+};
 use ottla_storage_local::{
     LocalStorageError, Options, RealDisk, STATE_FILE, StateError,
-    formats::{
-        checkpoint::{Checkpoint, Checkpoints, LogCheckpoint},
-        directory::{DataDirParts, DirLock, lock, state_file},
-        recovery::{known_logs, replay, unknown_logs},
-        repair_swap,
-        segment::SegmentFiles,
-        state::{AdoptedState, AdoptingDb, GroupPart, PLACEHOLDER, ReadOnlyStateDb},
-        topic_list::{check_database, write_topic_list},
-    },
+    formats::{SegmentFiles, known_logs, lock, replay, state_file, unknown_logs},
+};
+use ottla_storage_state::{
+    AdoptedState, AdoptingDb, GroupPart, PLACEHOLDER, ReadOnlyStateDb, check_database, write_topic_list,
 };
 
 use super::{LogWriter, OfflineError, WrittenLog, failed, sync_dir};

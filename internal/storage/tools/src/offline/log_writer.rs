@@ -9,15 +9,11 @@ use std::{
 
 use ottla_records::{BatchHeader, LeaderEpoch, Marker, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{Access, Disk, FileKind, LogSettings};
-use ottla_storage_local::{
-    RealDisk,
-    formats::{
-        checkpoint::LogCheckpoint,
-        recovery::{Epochs, LogTransactions},
-        segment::{ActiveSegment, Part, add_batch, add_time_entry, file_name},
-        txn_index::TxnIndex,
-    },
+use ottla_storage_files::{
+    checkpoint::{LogCheckpoint, LogTransactions},
+    segment::{ActiveSegment, Part, TxnIndex, add_batch, add_time_entry, file_name},
 };
+use ottla_storage_local::{RealDisk, formats::Epochs};
 
 use super::{OfflineError, failed, sync_dir};
 

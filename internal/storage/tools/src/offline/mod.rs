@@ -12,8 +12,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use ottla_storage_local::formats::state::{AdoptedState, GroupOffsets};
 use ottla_storage_local::{CheckpointError, LocalStorageError, RecoveryError, StateError};
+pub use ottla_storage_state::{AdoptedState, GroupOffsets};
 use thiserror::Error;
 
 pub use self::{

@@ -14,17 +14,16 @@ use ottla_storage::{
     RouteSummary, SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings,
     TopicRow, TopicState, TransactionRow,
 };
+use ottla_storage_files::{
+    checkpoint::Checkpoints,
+    data_dir::{DataDirParts, DirLock, read_access},
+    segment::{BatchList, Cleaned, Found, Part, Walk},
+};
 use ottla_storage_local::{
     LocalStorageError, Options, StateError,
-    formats::{
-        access::read_access,
-        checkpoint::Checkpoints,
-        directory::{DataDirParts, DirLock, state_file},
-        recovery::{RecoveringLog, known_logs, replay},
-        segment::{BatchList, Cleaned, Found, Part, SegmentFiles, Walk, swap},
-        state::{GroupOffsets, GroupPart, ReadOnlyStateDb, TransactionPart, move_to_repeat},
-    },
+    formats::{RecoveringLog, SegmentFiles, known_logs, list_log_dir, paths_after_swap, replay, state_file},
 };
+use ottla_storage_state::{GroupOffsets, GroupPart, ReadOnlyStateDb, TransactionPart, move_to_repeat};
 
 use super::{LogWriter, OfflineError, failed};
 use crate::inspect::{InspectError, ReadOnlyDisk, data_dir, remote::RemoteList};
@@ -281,7 +280,7 @@ impl StoredData {
         let damaged = |path: &Path, end: Offset| OfflineError::Damaged { path: path.into(), offset: end.0 };
         let (mut end, mut begins_segment) = (view.log_start, false);
         if let Some(active) = view.active.filter(|_| view.log_start < view.flushed_end) {
-            let segments = swap::names(disk, dir).and_then(|names| swap::paths_after(disk, dir, &names));
+            let segments = list_log_dir(disk, dir).and_then(|names| paths_after_swap(disk, dir, &names));
             let segments = segments.map_err(failed(dir))?;
             let mut segments = segments.range(..=active.base).peekable();
             let mut bytes = Vec::new();

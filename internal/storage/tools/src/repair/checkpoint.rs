@@ -4,7 +4,7 @@ use std::{io::ErrorKind, path::Path};
 
 use ottla_lean::LeanSort;
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_local::formats::checkpoint::{self, Checkpoint, salvage_frames};
+use ottla_storage_files::checkpoint::{self, Checkpoint, salvage_frames};
 
 use super::error::{RepairError, failed};
 

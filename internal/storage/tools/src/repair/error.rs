@@ -6,10 +6,8 @@ use std::{
 };
 
 use ottla_records::Offset;
-use ottla_storage_local::{
-    CheckpointError, LocalStorageError, RecoveryError, StateError, WalError,
-    formats::backup_marks::DELETE_INCOMPLETE,
-};
+use ottla_storage_files::data_dir::DELETE_INCOMPLETE;
+use ottla_storage_local::{CheckpointError, LocalStorageError, RecoveryError, StateError, WalError};
 use thiserror::Error;
 
 use crate::inspect::InspectError;

@@ -8,11 +8,11 @@ use std::{ops::Range, slice};
 
 use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
-use ottla_storage_local::formats::{
+use ottla_storage_files::{
     checkpoint::LogCheckpoint,
-    recovery::Epochs,
     segment::{ActiveSegment, Cleaned},
 };
+use ottla_storage_local::formats::Epochs;
 
 use super::{
     error::RepairError,

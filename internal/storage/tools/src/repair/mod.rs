@@ -43,19 +43,18 @@ use ottla_storage::{
     BLOCK, Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SettingsOwner, SystemClock,
     SystemRandom, TopicRow, TransactionRow,
 };
+use ottla_storage_files::{
+    checkpoint::{Checkpoints, LogCheckpoint},
+    data_dir::{DataDirParts, DirLock, is_incomplete},
+    repair_swap::{self, Failure},
+};
 use ottla_storage_local::{
     KnownLogs, Options, RealDisk, RecoveryError, STATE_FILE, StateError,
     catalog::Catalog,
-    formats::{
-        backup_marks::is_incomplete,
-        checkpoint::{Checkpoints, LogCheckpoint},
-        directory::{DataDirParts, DirLock, lock as lock_and_create},
-        recovery::{Epochs, known_logs, replay, unknown_logs},
-        repair_swap::{self, Failure},
-        segment::SegmentFiles,
-        state::{AdoptingDb, GroupPart, ReadOnlyStateDb, Salvage, TransactionPart},
-        topic_list::{TOPIC_LIST, check_database},
-    },
+    formats::{Epochs, SegmentFiles, known_logs, lock as lock_and_create, replay, unknown_logs},
+};
+use ottla_storage_state::{
+    AdoptingDb, GroupPart, ReadOnlyStateDb, Salvage, TOPIC_LIST, TransactionPart, check_database,
 };
 
 pub use self::error::RepairError;
@@ -525,7 +524,7 @@ impl StorePlan {
         Ok(())
     }
 
-    /// Writes the new files and decides the repair. [`repair_swap::finish`] must follow.
+    /// Writes the new files and decides the repair. [`ottla_storage_files::repair_swap::finish`] must follow.
     fn write(&self, disk: &Arc<dyn Disk>, root: &Path, random: Arc<dyn Random>) -> Result<(), RepairError> {
         let new = repair_swap::begin(disk.as_ref(), root).map_err(unusable)?;
         stage::write(disk, root, &new, self, random)?;

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage_local::formats::directory::mount_id;
+use ottla_storage_files::disk::mount_id;
 
 use super::error::{RepairError, failed};
 

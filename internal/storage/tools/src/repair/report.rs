@@ -3,7 +3,7 @@
 use std::{fmt, path::Path};
 
 use ottla_records::Outcome;
-use ottla_storage_local::formats::segment::{Part, file_name};
+use ottla_storage_files::segment::{Part, file_name};
 
 use super::{
     StorePlan,

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_local::formats::{
-    recovery::Epochs,
+use ottla_storage_files::{
     sealed::{Directory, SealedBatch, SealedFile, Unsorted, directory_path},
-    wal::{self, NewWal},
+    wal,
 };
+use ottla_storage_local::formats::{Epochs, NewWal};
 
 use super::{
     empty_batch::cover,

@@ -4,9 +4,8 @@ use std::{io, ops::Range, path::Path, sync::Arc};
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
-use ottla_storage_local::formats::segment::{
-    BatchList, Cleaned, Fault, Found, Part, Seal, SegmentFiles, Walk, has_gap, is_padding, swap,
-};
+use ottla_storage_files::segment::{BatchList, Cleaned, Fault, Found, Part, Seal, Walk, has_gap, is_padding};
+use ottla_storage_local::formats::{SegmentFiles, SegmentPaths, list_log_dir, paths_after_swap};
 
 use super::error::{RepairError, failed};
 use crate::inspect::remote::RemoteList;
@@ -105,8 +104,8 @@ pub(super) fn read(
     mut each: impl FnMut(&Path, &BatchHeader),
 ) -> Result<Vec<FoundSegment>, RepairError> {
     let (dir, disk) = (files.dir(log), files.disk().as_ref());
-    let mut paths = swap::names(disk, &dir)
-        .and_then(|names| swap::paths_after(disk, &dir, &names))
+    let mut paths = list_log_dir(disk, &dir)
+        .and_then(|names| paths_after_swap(disk, &dir, &names))
         .map_err(failed(&dir))?;
     let replaced = take_replaced(disk, &mut paths).map_err(failed(&dir))?;
     let last_cleaned =
@@ -146,11 +145,8 @@ pub(super) fn read(
 }
 
 /// Takes out the files that compaction has replaced and removed, but that are back. They would cut their successor short.
-pub(super) fn take_replaced(
-    disk: &dyn Disk,
-    paths: &mut swap::SegmentPaths,
-) -> io::Result<swap::SegmentPaths> {
-    let (mut covered, mut replaced) = (Offset::ZERO, swap::SegmentPaths::new());
+pub(super) fn take_replaced(disk: &dyn Disk, paths: &mut SegmentPaths) -> io::Result<SegmentPaths> {
+    let (mut covered, mut replaced) = (Offset::ZERO, SegmentPaths::new());
     for (&base, parts) in paths.iter() {
         if base < covered {
             replaced.insert(base, parts.clone());

@@ -8,13 +8,13 @@ use std::{
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId};
 use ottla_storage::{Disk, LogSettings, Random};
+use ottla_storage_files::{
+    checkpoint::{Checkpoints, Increment, LogCheckpoint, LogTransactions},
+    segment::{self, ActiveSegment, BatchList, Part, TxnIndex},
+};
 use ottla_storage_local::formats::{
-    checkpoint::{Checkpoints, Increment, LogCheckpoint},
-    recovery::LogTransactions,
-    repair_swap::reset_progress,
-    segment::{ActiveSegment, BatchList, Part, SegmentFiles, read_entries, rebuild, swap, write_entries},
-    txn_index::TxnIndex,
-    wal::NewWal,
+    NewWal, SegmentFiles, list_log_dir, paths_after_swap, read_entries, rebuild, recover_swap,
+    reset_progress, write_entries,
 };
 
 use super::{
@@ -53,7 +53,7 @@ pub(super) fn write(
     }
     let mut changed = Vec::with_capacity(plan.logs.len() + plan.unknown.len());
     for SealedLog { log, unsorted, epochs, end, .. } in sealed_logs {
-        recover_swap(&old, log.id).map_err(failed(&old.dir(log.id)))?;
+        recover_any_swap(&old, log.id).map_err(failed(&old.dir(log.id)))?;
         let stage = LogStage { old: &old, new: &files, log };
         // The indexes are built with gaps only beside a `.cleaned` file.
         stage.write_cleaned()?;
@@ -89,14 +89,14 @@ pub(super) fn write(
 
 /// Finishes or discards an interrupted swap of compaction, as a start does, and removes the files that an earlier swap has
 /// replaced. The plan has assumed that.
-fn recover_swap(files: &SegmentFiles, log: LogId) -> io::Result<()> {
+fn recover_any_swap(files: &SegmentFiles, log: LogId) -> io::Result<()> {
     let (disk, dir) = (files.disk().as_ref(), files.dir(log));
-    let mut names = swap::names(disk, &dir)?;
-    if names.iter().any(|name| swap::is_temporary(name)) {
-        swap::recover(files, log, &names)?;
-        names = swap::names(disk, &dir)?;
+    let mut names = list_log_dir(disk, &dir)?;
+    if names.iter().any(|name| segment::is_temporary(name)) {
+        recover_swap(files, log, &names)?;
+        names = list_log_dir(disk, &dir)?;
     }
-    for parts in take_replaced(disk, &mut swap::paths_after(disk, &dir, &names)?)?.values() {
+    for parts in take_replaced(disk, &mut paths_after_swap(disk, &dir, &names)?)?.values() {
         parts.values().try_for_each(|path| disk.remove_file(path))?;
         disk.sync_dir(&dir)?;
     }

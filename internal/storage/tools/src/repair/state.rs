@@ -4,14 +4,9 @@ use std::{io::ErrorKind, path::Path, sync::Arc};
 
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::Disk;
-use ottla_storage_local::{
-    RecoveryError, STATE_FILE, StateError,
-    formats::{
-        segment::parse_dir_name,
-        state::{FoundLogs, ReadOnlyStateDb, Salvage},
-        topic_list::check_database,
-    },
-};
+use ottla_storage_files::segment::parse_dir_name;
+use ottla_storage_local::{RecoveryError, STATE_FILE, StateError};
+use ottla_storage_state::{FoundLogs, ReadOnlyStateDb, Salvage, check_database};
 
 use super::{RepairError, checkpoint, error::failed, wal};
 

@@ -15,10 +15,8 @@ use ottla_records::{BatchBuilder, BatchHeader, LogId, NewRecord, TimestampMs};
 use ottla_storage::{
     Access, Appender, BLOCK, Disk, FileKind, Log, LogSettings, Produced, SeededRandom, Stamp, SystemClock,
 };
-use ottla_storage_local::{
-    Environment, KnownLogs, LogStore, Options,
-    formats::{checkpoint::Checkpoints, repair_swap, wal},
-};
+use ottla_storage_files::{checkpoint::Checkpoints, repair_swap, wal};
+use ottla_storage_local::{Environment, KnownLogs, LogStore, Options};
 use ottla_sweep::sample_or_full;
 use ottla_testing_internal::{FailingDisk, Failure, Image, NOTHING, PowerCut, SimDisk};
 

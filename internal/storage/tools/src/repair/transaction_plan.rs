@@ -6,7 +6,7 @@ use ottla_records::{
     LeaderEpoch, Offset, Outcome, ProducerInstance, TimestampMs,
     control::{abort_batch, commit_batch},
 };
-use ottla_storage_local::formats::recovery::LogTransactions;
+use ottla_storage_files::checkpoint::LogTransactions;
 
 /// How to repair the transactions of a log.
 #[derive(Debug, Default)]

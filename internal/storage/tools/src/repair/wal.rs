@@ -12,7 +12,7 @@ use std::{
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, ProducerId, TimestampMs, TimestampType};
 use ottla_storage::{Access, Disk, FileKind, Producers};
-use ottla_storage_local::formats::{
+use ottla_storage_files::{
     checkpoint::Checkpoint,
     sealed::{Directory, SealedBatch, directory_number, directory_path},
     segment::SegmentEnd,

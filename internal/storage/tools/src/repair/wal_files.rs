@@ -9,16 +9,14 @@ use std::{
 use bytes::Bytes;
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
-use ottla_storage_local::{
-    WalError,
-    formats::{
-        sealed::SealedFile,
-        wal::{
-            FileHeader, FileHeaderError, LONGEST_FILE, RecordHeader, number_of, read_blocks, read_header,
-            salvage_records,
-        },
+use ottla_storage_files::{
+    sealed::SealedFile,
+    wal::{
+        FileHeader, FileHeaderError, LONGEST_FILE, RecordHeader, number_of, read_blocks, read_header,
+        salvage_records,
     },
 };
+use ottla_storage_local::WalError;
 
 use super::error::{RepairError, failed};
 

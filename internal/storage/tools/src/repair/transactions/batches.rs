@@ -4,10 +4,8 @@ use std::io;
 
 use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome};
-use ottla_storage_local::formats::{
-    segment::{Part, SegmentFiles},
-    txn_index::MARKER_MAX,
-};
+use ottla_storage_files::segment::{MARKER_MAX, Part};
+use ottla_storage_local::formats::SegmentFiles;
 
 use crate::repair::{
     error::{RepairError, failed},

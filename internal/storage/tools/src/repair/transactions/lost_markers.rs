@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 
 use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, Offset, Outcome, ProducerInstance};
-use ottla_storage_local::formats::segment::SegmentFiles;
+use ottla_storage_local::formats::SegmentFiles;
 
 use super::{
     TransactionEpochs, batches,

@@ -13,10 +13,8 @@ mod without_id;
 use std::collections::HashSet;
 
 use ottla_records::{ProducerEpoch, ProducerId};
-use ottla_storage_local::formats::{
-    recovery::LogTransactions,
-    segment::{Part, SegmentFiles},
-};
+use ottla_storage_files::{checkpoint::LogTransactions, segment::Part};
+use ottla_storage_local::formats::SegmentFiles;
 
 pub(crate) use self::undecided::aborted_row;
 pub(super) use self::{undecided::abort_undecided, without_id::end_without_id};

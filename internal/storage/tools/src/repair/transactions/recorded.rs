@@ -9,10 +9,8 @@ use std::{
 use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, ProducerId};
 use ottla_storage::Aborted;
-use ottla_storage_local::formats::{
-    segment::{Part, SegmentFiles},
-    txn_index::{self, TXN_ENTRY, TxnIndex},
-};
+use ottla_storage_files::segment::{self, Part, TXN_ENTRY, TxnIndex};
+use ottla_storage_local::formats::SegmentFiles;
 
 use crate::repair::{
     error::{RepairError, failed},
@@ -115,7 +113,7 @@ fn for_each_entry(
     let mut page = vec![0; 512 * TXN_ENTRY];
     for at in (0..file.len()?).step_by(page.len()) {
         let read = file.read_at(&mut page, at)?;
-        txn_index::entries(&page[..read]).for_each(&mut each);
+        segment::entries(&page[..read]).for_each(&mut each);
     }
     Ok(())
 }

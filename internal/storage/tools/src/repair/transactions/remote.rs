@@ -2,7 +2,8 @@
 
 use ottla_records::{ProducerEpoch, ProducerInstance};
 use ottla_storage::OpenTransaction;
-use ottla_storage_local::formats::{recovery::LogTransactions, segment::SegmentFiles};
+use ottla_storage_files::checkpoint::LogTransactions;
+use ottla_storage_local::formats::SegmentFiles;
 
 use super::recorded::RecordedTransactions;
 use crate::repair::{error::RepairError, log::LogPlan};

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use ottla_records::{Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::TransactionRow;
-use ottla_storage_local::formats::segment::SegmentFiles;
+use ottla_storage_local::formats::SegmentFiles;
 
 use super::rebuild;
 use crate::repair::{error::RepairError, log::LogPlan};

@@ -6,7 +6,7 @@
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{Outcome, ProducerId, TimestampMs};
 use ottla_storage::TransactionRow;
-use ottla_storage_local::formats::segment::SegmentFiles;
+use ottla_storage_local::formats::SegmentFiles;
 
 use super::{TransactionEpochs, lost_markers::find_commits, rebuild};
 use crate::repair::{

@@ -1,0 +1,30 @@
+//! Reads files with blocks that the disk or the file system cannot read.
+
+use std::io;
+
+use ottla_storage::{BLOCK, DiskFile};
+
+/// Whether a read has failed because of a bad sector, or a wrong checksum of the file system.
+pub fn is_bad_block(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::ENODATA | libc::EILSEQ))
+}
+
+/// Like [`DiskFile::read_at`], but returns zeros for bad blocks. The file's own checksums then show what is lost.
+pub fn read_around_bad_blocks(file: &dyn DiskFile, buf: &mut [u8], at: u64) -> io::Result<usize> {
+    match file.read_at(buf, at) {
+        Err(error) if is_bad_block(&error) => {}
+        read => return read,
+    }
+    let len = file.len()?.saturating_sub(at).min(buf.len() as u64) as usize;
+    let mut done = 0;
+    while done < len {
+        let position = at + done as u64;
+        let end = buf.len().min(done + BLOCK - (position % BLOCK as u64) as usize);
+        match file.read_at(&mut buf[done..end], position) {
+            Err(error) if is_bad_block(&error) => buf[done..end].fill(0),
+            read => drop(read?),
+        }
+        done = end;
+    }
+    Ok(len)
+}

@@ -1,0 +1,214 @@
+//! Reads the files of the catalog from the bucket, and keeps recent ranges in memory.
+//!
+//! An extent is the range of one request. Requests run in the background, so read-ahead needs no thread. It takes only the memory
+//! that no other read-ahead needs. So with many consumers, some read without it, and none evicts the unread bytes of another.
+//!
+//! On a slow link, large parallel requests would all run out of time. So a failure narrows the window, and quick answers widen it.
+
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_storage::Clock;
+use ottla_storage_files::disk::RemoteError;
+use ottla_storage_state::catalog::{Catalog, FileId, ObjectId, Piece};
+use parking_lot::Mutex;
+
+/// The unit in which the bucket checks an object. A shorter read costs as much.
+const BLOCK: u64 = 64 << 10;
+const EXTENT_MAX: u64 = 1 << 20;
+const WINDOW_MIN: u64 = 4 * BLOCK;
+/// An answer within this time shows that the link can carry twice as much within the time limit.
+const QUICK_ANSWER: Duration = Duration::from_secs(2);
+/// Limits the requests that run in the background.
+const AHEAD_EXTENTS_MAX: usize = 32;
+/// An unused extent stays for this long.
+const KEPT_FOR: Duration = Duration::from_secs(30);
+/// A search for the end of damage reads the same blocks many times.
+const DAMAGE_KEPT_FOR: Duration = Duration::from_secs(1);
+
+/// Waits for the answer of a request. Dropping it cancels the request.
+pub type PendingRead = Box<dyn FnOnce() -> Result<Bytes, RemoteError> + Send>;
+
+/// Tells without waiting whether a read is worth another attempt. Dropping it ends its requests.
+pub type Probe = Box<dyn Fn() -> bool + Send>;
+
+/// The data objects of a bucket.
+pub trait ObjectSource: Send + Sync + 'static {
+    /// Begins to read exactly this range, within a time limit. Does not wait.
+    fn start_read(&self, object: ObjectId, range: Range<u64>) -> PendingRead;
+
+    /// Begins to send small requests for this object, or else for the bucket itself, until one gets an answer. Does not wait.
+    fn probe(&self, object: Option<ObjectId>) -> Probe;
+}
+
+pub(super) struct ExtentCache {
+    source: Arc<dyn ObjectSource>,
+    catalog: Catalog,
+    clock: Arc<dyn Clock>,
+    max_bytes: u64,
+    /// The part of `max_bytes` that limits read-ahead and the size of requests.
+    window: Mutex<u64>,
+    /// The least recently used one comes first.
+    extents: Mutex<VecDeque<Extent>>,
+}
+
+#[derive(Clone)]
+struct Extent {
+    file: FileId,
+    range: Range<u64>,
+    answer: Arc<LazyLock<Result<Bytes, RemoteError>, PendingRead>>,
+    /// Whether it was read ahead, and no reader has reached its end.
+    is_ahead: bool,
+    is_damaged: bool,
+    /// `None` once a reader has had the answer.
+    requested_at: Option<Duration>,
+    expires_at: Duration,
+}
+
+impl Extent {
+    fn cost(&self) -> u64 {
+        (self.range.end - self.range.start).next_multiple_of(BLOCK)
+    }
+}
+
+impl ExtentCache {
+    pub(super) fn new(
+        source: Arc<dyn ObjectSource>,
+        catalog: Catalog,
+        clock: Arc<dyn Clock>,
+        max_bytes: usize,
+    ) -> Self {
+        let max_bytes = (max_bytes as u64).max(WINDOW_MIN);
+        Self { source, catalog, clock, max_bytes, window: Mutex::new(max_bytes), extents: Mutex::default() }
+    }
+
+    /// Reads the first bytes of a range. Also returns where these bytes end, or the damage.
+    pub(super) fn read(&self, file: FileId, range: Range<u64>) -> (Result<Bytes, RemoteError>, u64) {
+        let (at, mut end, mut is_second) = (range.start, range.end, false);
+        loop {
+            let extent = match self.find(file, at).map_or_else(|| self.request(file, at..end, false), Ok) {
+                Ok(extent) => extent,
+                Err(error) => return (Err(error), end),
+            };
+            let until = range.end.min(extent.range.end);
+            if !is_second {
+                self.read_ahead(file, until..range.end);
+            }
+            let within = (at - extent.range.start) as usize..(until - extent.range.start) as usize;
+            let answer = LazyLock::force(&extent.answer).clone().map(|bytes| bytes.slice(within));
+            self.adapt_window(&extent, &answer);
+            let is_damaged = matches!(answer, Err(RemoteError::Damaged(_)));
+            if extent.is_damaged {
+                return (answer, until);
+            }
+            self.extents.lock().retain(|it| !Arc::ptr_eq(&it.answer, &extent.answer));
+            // The error of read-ahead may be old. A missing piece may have moved, and damage may lie in a later block.
+            if answer.is_err() && !is_second && (is_damaged || extent.is_ahead) {
+                (end, is_second) = (at + 1, true);
+                continue;
+            }
+            if answer.is_ok() || is_damaged {
+                let expires_at = self.clock.monotonic() + if is_damaged { DAMAGE_KEPT_FOR } else { KEPT_FOR };
+                let is_ahead = extent.is_ahead && until < extent.range.end;
+                self.keep(Extent { is_ahead, is_damaged, requested_at: None, expires_at, ..extent });
+            }
+            return (answer, until);
+        }
+    }
+
+    /// Begins to load a range. Returns `false` if the memory was not enough for all of it.
+    pub(super) fn read_ahead(&self, file: FileId, mut range: Range<u64>) -> bool {
+        while !range.is_empty() {
+            let request = || self.has_room().then(|| self.request(file, range.clone(), true).ok())?;
+            let Some(extent) = self.find(file, range.start).or_else(request) else { return false };
+            range.start = extent.range.end;
+        }
+        true
+    }
+
+    pub(super) fn drop_expired(&self) {
+        let now = self.clock.monotonic();
+        self.extents.lock().retain(|it| it.expires_at > now);
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.extents.lock().iter().map(Extent::cost).sum::<u64>() as usize
+    }
+
+    pub(super) fn clear(&self) {
+        self.extents.lock().clear();
+    }
+
+    pub(super) fn extent_max(&self) -> u64 {
+        (*self.window.lock() / 4 / BLOCK * BLOCK).min(EXTENT_MAX)
+    }
+
+    pub(super) fn piece_at(&self, file: FileId, at: u64) -> Result<Piece, RemoteError> {
+        let pieces =
+            self.catalog.pieces(file, at, 1).map_err(|error| RemoteError::Unavailable(error.to_string()))?;
+        let piece = pieces.into_iter().find(|it| (it.position..it.position + it.len).contains(&at));
+        piece.ok_or_else(|| RemoteError::Unavailable("the catalog no longer has this file".into()))
+    }
+
+    fn adapt_window(&self, extent: &Extent, answer: &Result<Bytes, RemoteError>) {
+        let Some(requested_at) = extent.requested_at else { return };
+        let (is_quick, mut window) =
+            (self.clock.monotonic() < requested_at + QUICK_ANSWER, self.window.lock());
+        match answer {
+            Ok(_) if is_quick => *window = self.max_bytes.min(*window + extent.cost()),
+            Err(RemoteError::Unavailable(_)) if !is_quick => *window = WINDOW_MIN,
+            _ => {}
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        let window = *self.window.lock();
+        let extents = self.extents.lock();
+        let ahead = || extents.iter().filter(|it| it.is_ahead);
+        ahead().count() < AHEAD_EXTENTS_MAX
+            && ahead().map(Extent::cost).sum::<u64>() + 2 * self.extent_max() <= window
+    }
+
+    fn find(&self, file: FileId, at: u64) -> Option<Extent> {
+        self.drop_expired();
+        self.extents.lock().iter().rfind(|it| it.file == file && it.range.contains(&at)).cloned()
+    }
+
+    /// Requests the start of a range, in whole blocks of its piece.
+    fn request(&self, file: FileId, range: Range<u64>, is_ahead: bool) -> Result<Extent, RemoteError> {
+        let piece = self.piece_at(file, range.start)?;
+        let in_object = |position: u64| position - piece.position + piece.at;
+        let in_file = |at: u64| at - piece.at + piece.position;
+        let block = in_object(range.start) / BLOCK * BLOCK;
+        let start = block.max(piece.at);
+        let end = in_object(range.end)
+            .next_multiple_of(BLOCK)
+            .min(block + self.extent_max())
+            .min(piece.at + piece.len);
+        let extent = Extent {
+            file,
+            range: in_file(start)..in_file(end),
+            answer: Arc::new(LazyLock::new(self.source.start_read(piece.object, start..end))),
+            is_ahead,
+            is_damaged: false,
+            requested_at: Some(self.clock.monotonic()),
+            expires_at: self.clock.monotonic() + KEPT_FOR,
+        };
+        self.keep(extent.clone());
+        Ok(extent)
+    }
+
+    fn keep(&self, extent: Extent) {
+        let mut extents = self.extents.lock();
+        extents.push_back(extent);
+        while extents.iter().map(Extent::cost).sum::<u64>() > self.max_bytes {
+            let oldest = extents.iter().position(|it| !it.is_ahead).unwrap_or(0);
+            extents.remove(oldest);
+        }
+    }
+}

@@ -1,0 +1,443 @@
+//! The keeper: prepares WAL files, and writes checkpoints so that used WAL files become free. It also tells
+//! other threads when they have work: retention, which deletes old records, and the WAL thread, which expires
+//! producers.
+//!
+//! # When a WAL file may be reused
+//!
+//! All of these must hold. [`Keeper::checkpoint`] frees the file, and the ring then waits for its last `Arc`.
+//!
+//! 1. A newer file is active.
+//! 2. Each of its batches is in a synced segment, or deleted. A file that still has postponed batches is sealed instead, and leaves
+//!    the ring. The remover deletes it when the checkpoint no longer lists it and no backup pins it.
+//! 3. A durable checkpoint says that replay begins with a later file.
+//! 4. No reader uses it.
+//! 5. No backup holds it. A hold or a pin ends early if space is short.
+//!
+//! A free file of unusual length is deleted instead.
+
+mod backup_hold;
+mod checkpoint_schedule;
+mod checkpoint_writer;
+mod deleted_logs;
+mod memory;
+mod sealing;
+mod segment_sync;
+
+use std::{
+    io,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use ottla_storage::{
+    Clock,
+    conditions::{Case, Conditions},
+};
+use ottla_storage_files::{causes::DISK_UNRELIABLE, data_dir::ClockFile, disk::is_full, faults::Faults};
+
+pub use self::deleted_logs::GoneHandler;
+pub(crate) use self::{
+    backup_hold::BackupHold, checkpoint_schedule::CheckpointSchedule, checkpoint_writer::CheckpointWriter,
+    deleted_logs::DeletedLogs, memory::MemoryKeeper,
+};
+use crate::{
+    commit::{Control, DurableEnd, WalInbox},
+    maintenance::ScrubState,
+    schedule::Backlog,
+    segment::SegmentFiles,
+    space::with_sorting_reserve,
+    wal::{Pressure, Ring},
+    work_queues::{FlushQueue, Removals, RetentionSchedule},
+};
+
+/// How long the keeper sleeps if nothing wakes it.
+const TICK: Duration = Duration::from_millis(50);
+/// The same for its helper during a checkpoint.
+const GROWTH_TICK: Duration = Duration::from_millis(2);
+/// How long records stay unsynced with `durability = "os"` at most. Linux writes them after this time anyway.
+pub(crate) const WAL_SYNC_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The keeper thread.
+pub(crate) struct Keeper {
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) ring: Arc<Ring>,
+    pub(crate) inbox: Arc<WalInbox>,
+    pub(crate) removals: Arc<Removals>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock_file: Option<ClockFile>,
+    pub(crate) faults: Faults,
+    pub(crate) conditions: Conditions,
+    /// Set when the keeper must write the last checkpoint and end.
+    pub(crate) stop: Arc<AtomicBool>,
+    pub(crate) schedule: CheckpointSchedule,
+    pub(crate) checkpoint_writer: CheckpointWriter,
+    pub(crate) retention: RetentionSchedule,
+    pub(crate) deleted_logs: DeletedLogs,
+    pub(crate) backup_hold: BackupHold,
+    pub(crate) memory: MemoryKeeper,
+    pub(crate) durable_end: Arc<DurableEnd>,
+    /// When the WAL thread must next sync a buffered file.
+    pub(crate) wal_sync_due: Duration,
+    pub(crate) scrub: Arc<ScrubState>,
+    /// Whether a test wants the newest records sealed.
+    pub(crate) seals_all: bool,
+}
+
+impl Keeper {
+    /// Runs until it is told to stop, or until the disk fails.
+    pub(crate) fn run(mut self) {
+        loop {
+            if self.faults.first().is_some() {
+                self.ring.stop();
+                return;
+            }
+            let stop = self.stop.load(Ordering::Acquire);
+            let done = if stop { self.finish() } else { self.tick() };
+            match done {
+                Ok(()) if stop => return,
+                Ok(()) => self.ring.wait(TICK),
+                Err(error) if is_full(&error) => {
+                    self.removals.hurry();
+                    self.ring.disk_is_full();
+                    if stop {
+                        return;
+                    }
+                    self.ring.wait(TICK);
+                }
+                Err(error) => {
+                    self.faults.report(&format!("maintaining the data directory failed: {error}"));
+                    self.ring.stop();
+                    return;
+                }
+            }
+        }
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        self.durable_end.save(self.clock.monotonic(), true)?;
+        self.clock_file.as_mut().map_or(Ok(()), ClockFile::store)?;
+        self.checkpoint_writer.write_last(self.first_needed())
+    }
+
+    fn tick(&mut self) -> io::Result<()> {
+        let now = self.clock.monotonic();
+        self.backup_hold.release_if_due(&self.ring);
+        self.durable_end.save(now, false)?;
+        self.clock_file.as_mut().map_or(Ok(()), ClockFile::keep)?;
+        if now >= self.wal_sync_due {
+            self.wal_sync_due = now + WAL_SYNC_INTERVAL;
+            self.inbox.send(Control::Sync);
+        }
+        // Sealing takes files out of the ring, and a new log start needs one. Batches that are still queued must not get it.
+        let lacks_file = self.is_full_with_sealed_files()
+            && self.ring.pressure().disk_full
+            && !self.files.gate.is_saturated();
+        with_sorting_reserve(lacks_file, || self.ring.grow())?;
+        let removed = self.removals.take_gone();
+        let pressure = self.ring.pressure();
+        if !removed.is_empty() {
+            self.files.sealed.note_deletion();
+        }
+        self.deleted_logs.add(removed, pressure.active);
+        if self.deleted_logs.need_next_file(&pressure, now) {
+            self.inbox.send(Control::NextFile);
+        }
+        // Use the flush that the arena has needed anyway. A further one would write short runs.
+        let flushed = self.flush_queue.wanted_before();
+        if flushed > self.first_needed() {
+            self.schedule.request_if_due(flushed, now);
+        }
+        self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
+        self.schedule.limit_bypassed(self.flush_queue.bypassed_bytes(), &pressure, now);
+        let first_needed = self.first_needed();
+        if first_needed > self.checkpoint_writer.checkpoints.current().replay_from {
+            self.schedule.request_if_due(first_needed, now);
+        }
+        if self.flush_queue.take_checkpoint_wanted() {
+            self.schedule.request(pressure.active);
+        }
+        self.replace_damaged_files(pressure.active);
+        // Retention runs before the checkpoint: on a full disk, deleting old segments may make space for it.
+        self.retention.run(now);
+        if let Some(request) = self.flush_queue.take_checkpoint_request() {
+            self.checkpoint(request.sequence.max(self.first_needed()), now)?;
+            (request.then)(&self.checkpoint_writer.checkpoints);
+        }
+        self.release_sealed_files(&pressure, now)?;
+        if self.seals_all {
+            self.seal_newest_records(&pressure);
+        }
+        if let Some(sequence) = self.schedule.next(now)
+            && self.flush_queue.flush_before(sequence)
+        {
+            self.checkpoint(sequence, now)?;
+        }
+        self.memory.run(now);
+        Ok(())
+    }
+
+    fn is_full_with_sealed_files(&self) -> bool {
+        self.files.sealed.space.is_full() && !self.files.sealed.list().is_empty()
+    }
+
+    /// Arranges a checkpoint if sealed files may have become free.
+    fn release_sealed_files(&mut self, pressure: &Pressure, now: Duration) -> io::Result<()> {
+        let (sealed, sequence) = (&self.files.sealed, self.first_needed());
+        if !sealed.is_release_due.load(Ordering::Acquire) || sealed.list().is_empty() {
+            return Ok(());
+        }
+        // On a full disk, the scheduled checkpoint may wait for a flush that needs the space of these files.
+        if (pressure.disk_full || sealed.space.is_urgent()) && self.schedule.may_try(now) {
+            return self.checkpoint(sequence, now);
+        }
+        self.schedule.request_if_due(sequence, now);
+        Ok(())
+    }
+
+    /// Passes the sealed files that the checkpoint no longer lists to the remover.
+    fn remove_released_files(&self) {
+        let sealing = self.files.sealed.sealing.lock();
+        self.removals
+            .remove_sealed(self.files.sealed.release(&self.checkpoint_writer.checkpoints.current().sealed));
+        drop(sealing);
+        if self.files.sealed.space.is_urgent() {
+            self.removals.hurry();
+            self.flush_queue.check_now();
+            // The limit for the whole disk may need no more sorting.
+            self.retention.queue.check_disk();
+        }
+    }
+
+    fn seal_newest_records(&mut self, pressure: &Pressure) {
+        if pressure.live_files > 1 {
+            self.schedule.request(pressure.active);
+        } else if self
+            .ring
+            .live_files()
+            .last()
+            .is_some_and(|(_, active)| active.first_lsn < self.durable_end.lsn())
+        {
+            self.inbox.send(Control::NextFile);
+        }
+    }
+
+    /// Requests a checkpoint if that ends damage in the WAL, or in the checkpoint itself.
+    fn replace_damaged_files(&mut self, active: u64) {
+        let first_needed = self.first_needed();
+        if (first_needed + 1..=active).contains(&self.scrub.free_wal_before.load(Ordering::Acquire)) {
+            self.schedule.request(active);
+        }
+        if self.scrub.is_checkpoint_due.swap(false, Ordering::AcqRel)
+            && let Err(cause) = self.checkpoint_writer.checkpoints.verify()
+        {
+            self.conditions.raise(&DISK_UNRELIABLE, Case::new("checkpoint", &cause));
+            self.schedule.request(first_needed);
+        }
+    }
+
+    /// The sequence of the first WAL file that a start needs, or 0 if no file was ever used. The checkpoint must name even
+    /// the very first file: a quiet broker has all its records there, and a start would not notice the file's loss.
+    fn first_needed(&self) -> u64 {
+        let after_sealed = self.files.sealed.list().last().map_or(0, |last| last.sequence + 1);
+        self.checkpoint_writer
+            .checkpoints
+            .current()
+            .replay_from
+            .max(self.ring.pressure().active.min(1))
+            .max(after_sealed)
+    }
+
+    /// Writes a checkpoint, and frees the WAL files before the one with this sequence. Everything in them
+    /// must be in segments, or postponed.
+    fn checkpoint(&mut self, sequence: u64, now: Duration) -> io::Result<()> {
+        let was_release_due = self.files.sealed.is_release_due.swap(false, Ordering::AcqRel);
+        let is_disk_full = self.is_full_with_sealed_files();
+        // Syncing many files takes long, and the WAL thread needs new files meanwhile.
+        let (ring, is_done) = (&self.ring, AtomicBool::new(false));
+        // The ring grows until the checkpoint is complete, and its zeros cost more than these small writes.
+        let backlog = || ring.backlog().max(Backlog::HIGH);
+        let written = thread::scope(|scope| {
+            let growing = thread::Builder::new().name("keeper".into()).spawn_scoped(scope, || {
+                while !is_done.load(Ordering::Acquire) && !ring.is_stopped() {
+                    ring.grow()?;
+                    ring.wait(GROWTH_TICK);
+                }
+                Ok(())
+            });
+            let written = catch_unwind(AssertUnwindSafe(|| {
+                with_sorting_reserve(is_disk_full, || self.checkpoint_writer.seal_before(sequence))?;
+                self.checkpoint_writer.write(sequence, false, &backlog)
+            }));
+            is_done.store(true, Ordering::Release);
+            ring.wake();
+            // If the system has no thread left, the ring only grows later.
+            let grown: thread::Result<io::Result<()>> = growing.map_or(Ok(Ok(())), |thread| thread.join());
+            grown.and_then(|grown| Ok(grown.and(written?))).unwrap_or_else(|panic| resume_unwind(panic))
+        });
+        let found_full = written.as_ref().is_err_and(is_full);
+        self.schedule.record_attempt(now, found_full);
+        if found_full {
+            self.files.sealed.is_release_due.fetch_or(was_release_due, Ordering::AcqRel);
+            self.retention.queue.check_all();
+        }
+        written?;
+        self.ring.remove_sealed(|sequence| self.files.sealed.get(sequence).is_some());
+        self.backup_hold.extend(&self.ring, &self.removals, sequence);
+        self.ring.free_before(sequence);
+        self.remove_released_files();
+        self.deleted_logs.release(sequence);
+        self.schedule.complete(sequence, self.clock.monotonic(), self.checkpoint_writer.changed_logs);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{num::NonZeroUsize, path::Path, sync::atomic::AtomicI64};
+
+    use ottla_storage::{Access, Disk, FileKind, ManualClock, SeededRandom};
+    use ottla_storage_files::{
+        checkpoint::Checkpoints,
+        wal::{self, FILE_LEN, FileHeader, WalFile},
+    };
+    use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
+
+    use super::*;
+    use crate::{
+        flush::{Flusher, Sorter},
+        wal::{Arena, RingLengths},
+        work_queues::Dirty,
+    };
+
+    const ROOT: &str = "/data";
+
+    /// Creates a keeper for an empty data directory, without the other threads. `checkpoints` and `retention`
+    /// are the intervals of these tasks.
+    fn keeper(disk: Arc<dyn Disk>, checkpoints: Duration, retention: Duration) -> Keeper {
+        let root = Path::new(ROOT);
+        for dir in ["logs", "wal", "checkpoint"] {
+            disk.create_dir(&root.join(dir)).unwrap();
+        }
+        let files = Arc::new(SegmentFiles::new(disk.clone(), root.join("logs"), NonZeroUsize::MIN));
+        let (inbox, flush_queue) = (Arc::new(WalInbox::default()), Arc::new(FlushQueue::default()));
+        let (removals, logs) = (Arc::new(Removals::default()), Arc::default());
+        let ring = Ring::new(
+            disk.clone(),
+            root.join("wal"),
+            Arc::new(SeededRandom::new(1)),
+            RingLengths { file_len: FILE_LEN, max_bytes: 0 },
+            inbox.doorbell.clone(),
+            (Vec::new(), Vec::new()),
+        );
+        Keeper {
+            files: files.clone(),
+            flush_queue: flush_queue.clone(),
+            durable_end: Arc::new(DurableEnd::open(disk.clone(), root, 0).unwrap()),
+            backup_hold: BackupHold::new(disk.clone(), root.join("wal")),
+            wal_sync_due: Duration::MAX,
+            clock_file: None,
+            scrub: Arc::default(),
+            seals_all: false,
+            conditions: Conditions::new(Arc::new(ManualClock::at(0))),
+            ring: Arc::new(ring),
+            removals: removals.clone(),
+            clock: Arc::new(ManualClock::at(0)),
+            faults: Faults::new(Arc::new(|_| {})),
+            stop: Arc::default(),
+            schedule: CheckpointSchedule::new(checkpoints, FILE_LEN),
+            checkpoint_writer: CheckpointWriter {
+                checkpoints: Checkpoints::load(disk, root.join("checkpoint")).unwrap(),
+                files: files.clone(),
+
+                flush_queue: flush_queue.clone(),
+                inbox: inbox.clone(),
+                logs: Arc::clone(&logs),
+                unknown: Arc::default(),
+                epoch: 0,
+                unsaved: Dirty::default(),
+                changed_logs: 0,
+            },
+            retention: RetentionSchedule::new(Arc::default(), retention, false),
+            deleted_logs: DeletedLogs::new([], 0, Box::new(|_| {})),
+            memory: MemoryKeeper::new(Arena::new(1 << 20), inbox.clone(), Arc::new(AtomicI64::new(i64::MAX))),
+            inbox,
+        }
+    }
+
+    /// On a full disk with two WAL files in use, a log start needs a third file. The keeper must free one, or
+    /// retention can free nothing.
+    #[test]
+    fn a_full_disk_has_older_wal_files_used_again() {
+        let disk = SimDisk::recording(Path::new(ROOT));
+        let mut keeper = keeper(Arc::new(disk.clone()), Duration::ZERO, Duration::ZERO);
+        let wal = Path::new(ROOT).join("wal");
+        let in_use = |sequence| {
+            let file = disk.open(&wal::path(&wal, sequence), Access::CreateNew, FileKind::Durable).unwrap();
+            let header =
+                FileHeader { sequence, salt: 0, file_len: FILE_LEN, first_lsn: 1, ..FileHeader::default() };
+            Arc::new(WalFile { file, header, number: sequence })
+        };
+        keeper.ring = Arc::new(Ring::new(
+            Arc::new(FailingDisk::new(Arc::new(disk.clone()), Failure::Full(u64::MAX), 0)),
+            wal.clone(),
+            Arc::new(SeededRandom::new(1)),
+            RingLengths { file_len: FILE_LEN, max_bytes: 1 << 30 },
+            Arc::default(),
+            (vec![in_use(1), in_use(2)], Vec::new()),
+        ));
+        let flusher = Flusher {
+            gate: Arc::default(),
+            clock: Arc::new(ManualClock::at(0)),
+            flush_queue: keeper.flush_queue.clone(),
+            arena: Arena::new(1 << 20),
+            ring: keeper.ring.clone(),
+            faults: keeper.faults.clone(),
+            retention: Arc::default(),
+            full_disk_pause: Duration::ZERO,
+            run_bytes: 1,
+            writers: Vec::new(),
+            sorter: Sorter::new(
+                keeper.files.clone(),
+                keeper.ring.clone(),
+                Arc::new(SeededRandom::new(1)),
+                Default::default(),
+            ),
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| flusher.run());
+            for _ in 0..100 {
+                keeper.tick().unwrap();
+                if keeper.ring.pressure().spares > 0 {
+                    break;
+                }
+                keeper.ring.wait(TICK);
+            }
+            keeper.flush_queue.stop();
+        });
+        let pressure = keeper.ring.pressure();
+        assert_eq!((pressure.live_files, pressure.spares), (1, 1));
+    }
+
+    /// A checkpoint that fails on a full disk must not be retried in every round. Otherwise retention, which
+    /// frees space, never runs.
+    #[test]
+    fn retention_goes_on_while_a_checkpoint_finds_the_disk_full() {
+        let disk = SimDisk::recording(Path::new(ROOT));
+        let failing = FailingDisk::new(Arc::new(disk), Failure::Full(u64::MAX), u64::MAX);
+        let (checkpoints, retention) = (Duration::from_secs(1), Duration::from_secs(300));
+        let mut keeper = keeper(Arc::new(failing.clone()), checkpoints, retention);
+        keeper.schedule.request(0);
+        failing.fail_from_now();
+        assert!(is_full(&keeper.tick().unwrap_err()));
+        assert!(keeper.retention.queue.has_work(), "retention was not asked for room");
+        let before = failing.operations();
+        keeper.tick().unwrap();
+        assert_eq!(failing.operations(), before, "the checkpoint was tried again at once");
+    }
+}

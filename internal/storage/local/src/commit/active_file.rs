@@ -1,0 +1,75 @@
+//! The WAL file that is being written.
+//!
+//! Each write is durable, unless the file is buffered (`durability = "os"`). The WAL thread syncs a buffered file before
+//! anything builds on it: the next file, a checkpoint, the removal of segments, or the end of a transaction.
+//! So a power cut only shortens the log.
+
+use std::{
+    io::{self, IoSlice},
+    sync::Arc,
+};
+
+use ottla_storage::DiskFile;
+use ottla_storage_files::wal::WalFile;
+
+use crate::wal::Ring;
+
+/// After this many buffered bytes, the system starts to write them. The next sync is then short.
+const WRITEBACK_BYTES: u64 = 1 << 20;
+
+/// The file, and the position of its next record.
+pub(crate) struct ActiveFile {
+    pub(super) file: Arc<WalFile>,
+    position: u64,
+    /// The same file, if writes go through the page cache.
+    buffered: Option<Arc<dyn DiskFile>>,
+    /// The position up to which the system was told to write.
+    sent: u64,
+    is_synced: bool,
+}
+
+impl ActiveFile {
+    /// Continues at `position`. Everything before it must be durable.
+    pub(crate) fn new(ring: &Ring, file: Arc<WalFile>, position: u64) -> Self {
+        Self { buffered: ring.open_buffered(&file), file, position, sent: position, is_synced: true }
+    }
+
+    /// Whether a record of this length fits.
+    pub(super) fn fits(&self, len: u64) -> bool {
+        self.position + len <= self.file.header.file_len
+    }
+
+    /// Whether all records are durable.
+    pub(super) fn is_synced(&self) -> bool {
+        self.is_synced
+    }
+
+    /// Whether writes go through the page cache.
+    pub(super) fn is_buffered(&self) -> bool {
+        self.buffered.is_some()
+    }
+
+    /// Writes a record, and returns its position.
+    pub(super) fn append(&mut self, record: &[IoSlice<'_>]) -> io::Result<u64> {
+        let at = self.position;
+        self.buffered.as_ref().unwrap_or(&self.file.file).write_all_at(record, at)?;
+        self.position += record.iter().map(|part| part.len() as u64).sum::<u64>();
+        if let Some(file) = &self.buffered {
+            self.is_synced = false;
+            if self.position - self.sent >= WRITEBACK_BYTES {
+                file.start_writeback(self.sent, self.position - self.sent)?;
+                self.sent = self.position;
+            }
+        }
+        Ok(at)
+    }
+
+    /// Makes all records durable. After an error, the store must stop.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        if let Some(file) = self.buffered.as_ref().filter(|_| !self.is_synced) {
+            file.sync()?;
+            (self.sent, self.is_synced) = (self.position, true);
+        }
+        Ok(())
+    }
+}

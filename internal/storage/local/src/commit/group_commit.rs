@@ -1,0 +1,301 @@
+//! One commit: its batches with their offsets, its record for the WAL, and its answers. There is no I/O here.
+
+use std::{io::IoSlice, mem, sync::Arc};
+
+use bytes::Bytes;
+use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, batch::HEADER_SIZE};
+use ottla_storage::{AppendError, Appended, BLOCK, Delivery, Log};
+use ottla_storage_files::{
+    segment::{ActiveSegment, SegmentEnd},
+    wal::{AppendEntry, Entry, FileHeader, RecordHeader, WalFile},
+};
+use tokio::sync::oneshot;
+
+use super::{
+    append_queue::{Append, Intake, Parcel},
+    deliveries::{deliver, deliveries_for, notify_watchers},
+    sequencer::{Decision, Placed, Sequencer},
+};
+use crate::{
+    log::{LocalLog, TailEntry},
+    wal::Piece,
+    work_queues::FlushQueue,
+};
+
+/// Up to this length, a record gets a copy of its batches right behind its directory. That usually saves a block.
+const PACKED_BYTES_MAX: usize = 4 * BLOCK;
+
+/// A log start that must be made durable.
+pub(super) struct NewLogStart {
+    pub(super) log: Arc<LocalLog>,
+    pub(super) offset: Offset,
+    pub(super) done: oneshot::Sender<Result<(), AppendError>>,
+}
+
+/// A batch with its place in the current commit.
+struct Placement {
+    parcel: usize,
+    append: Append,
+    placed: Placed,
+    /// Position of the batch in the record.
+    position: u32,
+    /// Where the batch ends in its segment, if it has bypassed the WAL.
+    bypassed: Option<SegmentEnd>,
+}
+
+/// Changes that have their order, but are not durable yet.
+pub(super) struct Commit {
+    intakes: Arc<[Arc<Intake>]>,
+    deliveries: Vec<Delivery>,
+    /// The bytes of each parcel, and its field [`Parcel::bypassed`].
+    parcels: Vec<(Bytes, Option<ActiveSegment>)>,
+    placements: Vec<Placement>,
+    log_starts: Vec<NewLogStart>,
+}
+
+impl Commit {
+    /// Assigns the offsets. If there is nothing to write, this answers all requests and returns `None`.
+    pub(super) fn new(
+        sequencer: &mut Sequencer,
+        now: TimestampMs,
+        intakes: Arc<[Arc<Intake>]>,
+        mut parcels: Vec<Parcel>,
+        mut log_starts: Vec<NewLogStart>,
+    ) -> Option<Self> {
+        let mut deliveries = deliveries_for(&intakes);
+        let placements = place(sequencer, now, &mut parcels, &mut deliveries);
+        // The row of a deleted log is removed when no WAL file up to the one active at its deletion is left.
+        // So later files must not refer to the log.
+        for new in log_starts.extract_if(.., |new| new.log.is_deleted()) {
+            let _ = new.done.send(Err(AppendError::Deleted));
+        }
+        if placements.is_empty() && log_starts.is_empty() {
+            deliver(&intakes, deliveries);
+            return None;
+        }
+        let parcels = parcels.into_iter().map(|parcel| (parcel.piece.freeze(), parcel.bypassed)).collect();
+        Some(Self { intakes, deliveries, parcels, placements, log_starts })
+    }
+
+    pub(super) fn batches(&self) -> impl DoubleEndedIterator<Item = (LogId, &BatchHeader)> {
+        self.placements.iter().map(|it| (it.append.log.id(), &it.append.header))
+    }
+
+    /// Whether it must be durable even in a buffered file. Retention builds on a log start at once, and the state database
+    /// on the batches of a transaction.
+    pub(super) fn must_sync(&self) -> bool {
+        !self.log_starts.is_empty() || self.batches().any(|(_, header)| header.is_transactional())
+    }
+
+    /// Returns the record with the number `lsn`, in aligned parts. The first part lies in `buffer`, which grows if necessary.
+    pub(super) fn encode<'a>(
+        &'a mut self,
+        file: &FileHeader,
+        lsn: u64,
+        buffer: &'a mut Piece,
+    ) -> Vec<IoSlice<'a>> {
+        let count = self.placements.len() + self.log_starts.len();
+        let directory_end = RecordHeader::unpadded_len(count);
+        let packed_len = directory_end + self.placements.iter().map(Placement::stored_len).sum::<usize>();
+        let is_packed = file.allows_packing() && packed_len <= PACKED_BYTES_MAX;
+        let head_len = (if is_packed { packed_len } else { directory_end }).next_multiple_of(BLOCK);
+        if buffer.len() < head_len {
+            *buffer = Piece::standalone(head_len);
+        }
+        let head = &mut buffer.as_mut_slice()[..head_len];
+        head.fill(0);
+        let parcels = if is_packed { &[] } else { &self.parcels[..] };
+
+        let (mut len, mut parcel_starts) = (head.len(), Vec::with_capacity(parcels.len()));
+        for (bytes, _) in parcels {
+            parcel_starts.push(len);
+            len += bytes.len();
+        }
+        let (mut entries, mut packed_end) = (Vec::with_capacity(count), directory_end);
+        for placement in &mut self.placements {
+            let stored = &self.parcels[placement.parcel].0[placement.append.at..][..placement.stored_len()];
+            if is_packed {
+                placement.position = packed_end as u32;
+                head[packed_end..][..stored.len()].copy_from_slice(stored);
+                packed_end += stored.len();
+            } else {
+                placement.position = (parcel_starts[placement.parcel] + placement.append.at) as u32;
+            }
+            entries.push(Entry::Append(placement.entry(stored)));
+        }
+        entries.extend(
+            self.log_starts.iter().map(|new| Entry::LogStart { log: new.log.id(), offset: new.offset }),
+        );
+
+        let len = u32::try_from(len).expect("a batch is shorter than 2 GiB");
+        let header = RecordHeader { lsn, file_sequence: file.sequence, len, entries: count as u32 };
+        header.encode(file.salt, entries.iter(), &mut head[..directory_end]);
+        [IoSlice::new(head)].into_iter().chain(parcels.iter().map(|(bytes, _)| IoSlice::new(bytes))).collect()
+    }
+
+    /// Makes the durable changes visible to readers, and answers their requests.
+    pub(super) fn publish(
+        self,
+        wal: &Arc<WalFile>,
+        record_at: u64,
+        flush_queue: &FlushQueue,
+        now: TimestampMs,
+    ) {
+        let Self { intakes, mut deliveries, parcels, placements, log_starts } = self;
+        let mut uncopied = flush_queue.uncopied.lock();
+        if let Some(changes) = &mut uncopied {
+            placements.iter().for_each(|it| changes.note(&it.append.log, it.append.header.length));
+            log_starts.iter().for_each(|new| changes.note(&new.log, 0));
+        }
+        let mut new_bytes = 0;
+        for run in placements.chunk_by(|one, other| one.parcel == other.parcel) {
+            let log = &run[0].append.log;
+            let Some(segment) = parcels[run[0].parcel].1 else { continue };
+            // The batches were checked when they arrived, so a waiting consumer needs no reader thread.
+            if log.watchers() != 0
+                && let Some(active) = log.segment_at(segment.base)
+            {
+                active.set_checked(active.len(), segment.len);
+            }
+            log.state.append_bypassed(
+                run.iter().map(|it| (&it.append.header, it.placed.epoch)),
+                segment,
+                now,
+            );
+            flush_queue.mark_changed(log);
+        }
+        for Placement { parcel, append, placed, position, bypassed } in placements {
+            let header = &append.header;
+            append.log.traffic().appended(header);
+            let entry = bypassed.is_none().then(|| TailEntry {
+                base: placed.base,
+                next: Offset(placed.base.0 + i64::from(header.last_offset_delta) + 1),
+                epoch: placed.epoch,
+                max_timestamp: header.max_timestamp,
+                bytes: Some(parcels[parcel].0.slice(append.range())),
+                wal: wal.clone(),
+                at: record_at + u64::from(position),
+                len: header.length as u32,
+                crc: header.crc,
+            });
+            let log_start = if let Some(entry) = entry {
+                new_bytes += header.length;
+                append.log.state.append(
+                    entry,
+                    header,
+                    Outcome::of(header, &parcels[parcel].0[append.at..]),
+                    now,
+                )
+            } else {
+                append.log.bounds().log_start
+            };
+            if bypassed.is_none() && append.log.queue() {
+                flush_queue.push(append.log.clone());
+            }
+            notify_watchers(&append.log, &mut deliveries);
+            let append_time = append.stamp.append_time();
+            let answer = Appended { base_offset: placed.base, log_start, append_time, duplicate: false };
+            append.answer(Ok(answer), &mut deliveries);
+        }
+        flush_queue.add_bytes(new_bytes);
+        for NewLogStart { log, offset, done } in log_starts {
+            log.state.move_start(offset);
+            // Mark the log before anything is written to a later file, so that the checkpoint that
+            // frees this file includes the log start.
+            flush_queue.mark_changed(&log);
+            let _ = done.send(Ok(()));
+        }
+        drop(uncopied);
+        deliver(&intakes, deliveries);
+    }
+
+    /// Takes the offsets back, and answers all requests with an error.
+    pub(super) fn refuse(self, sequencer: &mut Sequencer, why: &AppendError) {
+        let Self { intakes, mut deliveries, placements, log_starts, .. } = self;
+        for placement in placements.into_iter().rev() {
+            sequencer.undo(placement.append.log.id(), placement.placed);
+            placement.append.answer(Err(why.clone()), &mut deliveries);
+        }
+        // The original of a duplicate may be in this commit, so duplicates fail too.
+        let answers = deliveries.iter_mut().flat_map(|delivery| &mut delivery.answers);
+        for answer in answers.filter(|answer| answer.1.is_ok()) {
+            answer.1 = Err(why.clone());
+        }
+        for new in log_starts {
+            let _ = new.done.send(Err(why.clone()));
+        }
+        deliver(&intakes, deliveries);
+    }
+}
+
+impl Placement {
+    /// How many bytes of the batch the record holds.
+    fn stored_len(&self) -> usize {
+        if self.bypassed.is_some() { HEADER_SIZE } else { self.append.header.length }
+    }
+
+    fn entry(&self, stored: &[u8]) -> AppendEntry {
+        let header = &self.append.header;
+        AppendEntry {
+            log: self.append.log.id(),
+            base_offset: self.placed.base,
+            count: (header.last_offset_delta + 1).cast_unsigned(),
+            epoch: self.placed.epoch,
+            position: self.position,
+            len: stored.len() as u32,
+            crc: if self.bypassed.is_some() { crc32c::crc32c(stored) } else { header.crc },
+            bypassed: self.bypassed,
+        }
+    }
+}
+
+/// Assigns offsets to the batches and writes them into the batch headers. Refused batches and duplicates
+/// are answered together with the commit, and their view batches are dropped.
+fn place(
+    sequencer: &mut Sequencer,
+    now: TimestampMs,
+    parcels: &mut [Parcel],
+    deliveries: &mut [Delivery],
+) -> Vec<Placement> {
+    let mut placements = Vec::with_capacity(parcels.iter().map(|parcel| parcel.appends.len()).sum());
+    for (index, parcel) in parcels.iter_mut().enumerate() {
+        let mut ends = parcel.segment_ends().into_iter();
+        let through_wal =
+            |append, placed| Placement { parcel: index, append, placed, position: 0, bypassed: None };
+        let mut appends = mem::take(&mut parcel.appends).into_iter();
+        while let Some(mut append) = appends.next() {
+            let (view_batch, end) = (if append.has_view_batch { appends.next() } else { None }, ends.next());
+            if append.log.is_deleted()
+                || view_batch.as_ref().is_some_and(|view_batch| view_batch.log.is_deleted())
+            {
+                append.answer(Err(AppendError::Deleted), deliveries);
+                continue;
+            }
+            let stamp = append.stamp.append_time();
+            if end.is_some() {
+                let placed = sequencer.place(append.log.id(), &append.header, stamp, now);
+                assert_eq!(placed.base, append.header.base_offset, "no append passes a run");
+                placements.push(Placement { bypassed: end, ..through_wal(append, placed) });
+                continue;
+            }
+            match sequencer.append(append.log.id(), &append.header, append.stamp, now) {
+                Ok(Decision::Place(placed)) => {
+                    append.set_place(&mut parcel.piece, placed);
+                    placements.push(through_wal(append, placed));
+                    if let Some(mut view_batch) = view_batch {
+                        let placed = sequencer.place(view_batch.log.id(), &view_batch.header, stamp, now);
+                        view_batch.set_place(&mut parcel.piece, placed);
+                        placements.push(through_wal(view_batch, placed));
+                    }
+                }
+                Ok(Decision::Duplicate { base, append_time }) => {
+                    let log_start = append.log.bounds().log_start;
+                    let answer = Appended { base_offset: base, log_start, append_time, duplicate: true };
+                    append.answer(Ok(answer), deliveries);
+                }
+                Err(error) => append.answer(Err(error), deliveries),
+            }
+        }
+    }
+    placements
+}

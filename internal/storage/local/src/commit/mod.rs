@@ -1,0 +1,28 @@
+//! The write-ahead log (WAL). There is one for all partitions, and it determines the order of their changes.
+
+mod active_file;
+mod append_queue;
+mod appender;
+mod arrivals;
+mod bypass;
+mod deadline;
+mod deliveries;
+mod durable_end;
+mod group_commit;
+mod inbox;
+mod sequencer;
+mod spacing;
+mod thread;
+mod writer;
+
+pub use self::appender::LocalAppender;
+pub(crate) use self::{
+    active_file::ActiveFile,
+    bypass::{Bypass, BypassThreads},
+    durable_end::DurableEnd,
+    inbox::{Control, WalInbox},
+    sequencer::{SLICE, Sequencer},
+    spacing::Spacing,
+    thread::run,
+    writer::WalWriter,
+};

@@ -1,0 +1,194 @@
+//! The writer of the WAL: takes the waiting batches, and makes them durable with one write.
+//!
+//! At most one commit is in flight. The [WAL thread](super::thread) owns the writer.
+//!
+//! If the disk was full, the changes to the sequencer are undone. After any other write error, nobody knows what the disk
+//! holds, so the store stops.
+
+use std::{collections::VecDeque, io, mem, sync::Arc, time::Duration};
+
+use ottla_records::{BatchHeader, LogId};
+use ottla_storage::{
+    AppendError, Clock, Log, Sender, StorageMetrics, TimeJudge,
+    conditions::{
+        Case, Conditions,
+        causes::{FORGOTTEN_PRODUCERS, TOO_MANY_PRODUCERS},
+    },
+};
+use ottla_storage_files::{disk::is_full, faults::Faults, wal::record_len};
+use parking_lot::Mutex;
+
+use super::{
+    active_file::ActiveFile,
+    append_queue::{Intake, Parcel},
+    bypass::Bypass,
+    deliveries::refuse,
+    durable_end::DurableEnd,
+    group_commit::{Commit, NewLogStart},
+    inbox::WalInbox,
+    sequencer::Sequencer,
+    spacing::Spacing,
+};
+use crate::{
+    schedule::Gate,
+    wal::{Arena, NoSpace, Piece, Ring},
+    work_queues::FlushQueue,
+};
+
+/// About how many bytes of batches go into one record. Larger records would delay the first batches; smaller
+/// ones would need more writes.
+const COMMIT_BYTES: usize = 4 << 20;
+
+pub(crate) struct WalWriter {
+    pub(crate) inbox: Arc<WalInbox>,
+    /// The intake for the markers of transactions.
+    pub(crate) markers: Arc<Intake>,
+    pub(crate) ring: Arc<Ring>,
+    /// Lends memory to the idempotent producers.
+    pub(crate) arena: Arena,
+    /// The buffer for the first blocks of a record.
+    pub(crate) head: Piece,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) time: Arc<TimeJudge>,
+    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) faults: Faults,
+    pub(crate) conditions: Conditions,
+    pub(crate) sequencer: Sequencer,
+    pub(crate) next_lsn: u64,
+    pub(crate) durable_end: Arc<DurableEnd>,
+    pub(crate) next_sequence: u64,
+    /// Whether to begin the next file even if the current one is not full.
+    pub(crate) next_file_wanted: bool,
+    /// At first, this is the last file that recovery found. Writing continues there, because a full disk may have no
+    /// space for another file.
+    pub(crate) active: Option<ActiveFile>,
+    pub(crate) bypass: Bypass,
+    pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
+    /// Batches that were taken from the intakes, and are in no commit yet.
+    pub(crate) backlog: VecDeque<Parcel>,
+    pub(crate) spacing: Spacing,
+}
+
+impl WalWriter {
+    /// Moves all waiting batches into the backlog.
+    pub(super) fn take_batches(&mut self) {
+        self.spacing.taken(mem::take(&mut self.inbox.arrivals.lock()));
+        // Markers are taken first and placed last. So they follow all batches that were accepted before them.
+        let mut markers = Vec::new();
+        self.markers.take(&mut markers);
+        for intake in self.inbox.intakes().iter().filter(|intake| !Arc::ptr_eq(intake, &self.markers)) {
+            intake.take(&mut self.backlog);
+        }
+        self.backlog.extend(markers);
+    }
+
+    /// How many parcels of the backlog go into the next commit, and the most bytes that its record takes with these log starts.
+    pub(super) fn commit_len(&self, log_starts: usize) -> (usize, usize) {
+        let (mut entries, mut bytes, mut len) = (log_starts, 0, record_len(log_starts, 0));
+        for (count, parcel) in self.backlog.iter().enumerate() {
+            entries += parcel.appends.len();
+            bytes += parcel.piece.len();
+            let longer = record_len(entries, bytes);
+            // The commit fills the active file first, because a sealed file keeps its unused end.
+            if count > 0 && (bytes > COMMIT_BYTES || self.fits(len) && !self.fits(longer)) {
+                return (count, len);
+            }
+            len = longer;
+        }
+        (self.backlog.len(), len)
+    }
+
+    /// Whether the active file has space for a record of this length.
+    fn fits(&self, record_len: usize) -> bool {
+        self.active.as_ref().is_some_and(|active| active.fits(record_len as u64))
+    }
+
+    /// Ensures that a record of this length fits.
+    pub(super) fn make_space(&mut self, record_len: usize) -> Result<(), NoSpace> {
+        // Reset the flag even if the disk is full. The keeper then requests it again.
+        let next_file_wanted = mem::take(&mut self.next_file_wanted);
+        if next_file_wanted || !self.fits(record_len) {
+            self.sync().map_err(NoSpace::Failed)?;
+            let file = self.ring.activate(record_len as u64, self.next_sequence, self.next_lsn).inspect_err(
+                |why| {
+                    self.next_file_wanted = next_file_wanted && matches!(why, NoSpace::Later);
+                },
+            )?;
+            self.next_sequence += 1;
+            self.active = Some(ActiveFile::new(&self.ring, file, ottla_storage::BLOCK as u64));
+        }
+        Ok(())
+    }
+
+    /// Orders these changes, writes their record, which must fit, and answers them. After `Err`, the store must stop.
+    pub(super) fn commit(&mut self, parcels: Vec<Parcel>, log_starts: Vec<NewLogStart>) -> io::Result<()> {
+        let (now, intakes) = (self.clock.wall(), self.inbox.intakes());
+        let Some(mut commit) = Commit::new(&mut self.sequencer, now, intakes, parcels, log_starts) else {
+            return Ok(());
+        };
+        let active = self.active.as_mut().expect("a commit begins only when it fits into a file");
+        let (file, must_sync) = (active.file.clone(), commit.must_sync());
+        let record = commit.encode(&file.header, self.next_lsn, &mut self.head);
+        let running = self.gate.begin_commit(record.iter().map(|part| part.len()).sum());
+        let began = self.clock.monotonic();
+        let written =
+            active.append(&record).and_then(|at| if must_sync { active.sync().map(|()| at) } else { Ok(at) });
+        drop(running);
+        match written {
+            Ok(at) => {
+                self.note_written(&commit, began);
+                commit.publish(&file, at, &self.flush_queue, self.clock.wall());
+                self.raise_watermark(began)
+            }
+            Err(error) if is_full(&error) => {
+                commit.batches().rev().for_each(|(log, header)| self.note_refused(log, header));
+                commit.refuse(&mut self.sequencer, &AppendError::DiskFull);
+                Ok(())
+            }
+            Err(error) => {
+                commit.refuse(&mut self.sequencer, &AppendError::Failed(error.to_string().into()));
+                Err(error)
+            }
+        }
+    }
+
+    fn note_written(&mut self, commit: &Commit, began: Duration) {
+        self.next_lsn += 1;
+        self.spacing.written(began, *self.inbox.arrivals.lock());
+        self.metrics.lock().wal_commits.record(self.clock.monotonic() - began);
+        self.bypass.committed();
+        let forgotten = self.sequencer.committed(commit.batches());
+        if forgotten > 0 {
+            self.metrics.lock().forgotten_producers += forgotten as u64;
+            self.conditions.raise(&TOO_MANY_PRODUCERS, Case::of_broker(&FORGOTTEN_PRODUCERS));
+        }
+        self.count_producers();
+    }
+
+    /// Answers these changes because the disk has no space for another file.
+    pub(super) fn refuse_for_space(&self, parcels: Vec<Parcel>, log_starts: Vec<NewLogStart>) {
+        parcels.iter().flat_map(|it| &it.appends).for_each(|it| self.note_refused(it.log.id(), &it.header));
+        log_starts.into_iter().for_each(|new| drop(new.done.send(Err(AppendError::DiskFull))));
+        refuse(&self.inbox.intakes(), parcels, &AppendError::DiskFull);
+    }
+
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.active.as_mut().map_or(Ok(()), ActiveFile::sync)?;
+        self.raise_watermark(self.clock.monotonic())
+    }
+
+    fn raise_watermark(&self, now: Duration) -> io::Result<()> {
+        let is_synced = self.active.as_ref().is_some_and(ActiveFile::is_synced);
+        if is_synced { self.durable_end.advance(self.next_lsn, now) } else { Ok(()) }
+    }
+
+    /// Keeps later batches of its producer behind a batch that found the disk full.
+    fn note_refused(&self, log: LogId, header: &BatchHeader) {
+        self.inbox.refusals.lock().note(log, Sender::of(header), &AppendError::DiskFull);
+    }
+
+    pub(super) fn count_producers(&self) {
+        self.arena.lend(self.sequencer.producer_bytes());
+    }
+}

@@ -1,0 +1,169 @@
+//! Decides whether the flusher postpones logs, and how fast it sorts. There is no I/O here.
+
+use ottla_storage::Random;
+
+use crate::{options::Sorting, space::DiskUsage};
+
+/// Dead records in up to this many files are no reason to slow producers down.
+const DEAD_FILES_MIN: u64 = 16;
+/// The arena has this many bytes for each sealed file, and for each aborted transaction in them. Memory holds lists of both.
+const ARENA_BYTES_PER_ITEM: u64 = 1024;
+
+/// The limits for sealed files.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Policy {
+    pub(crate) sorting: Sorting,
+    /// The length of an ordinary WAL file.
+    pub(crate) file_len: u64,
+    /// The part of `wal.max` for sealed files.
+    pub(crate) max_bytes: u64,
+    pub(crate) arena_bytes: u64,
+}
+
+/// The state of the store at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    pub(super) is_saturated: bool,
+    pub(super) is_space_wanted: bool,
+    pub(super) is_full: bool,
+    /// See [`Policy::has_reached_max`].
+    pub(super) has_reached_max: bool,
+    /// Whether records were deleted since the disk became nearly full.
+    pub(super) has_deletions: bool,
+    /// For the file system of the segments.
+    pub(super) plan: DiskUsage,
+    /// Set while the disk is near `log.retention.disk.percent`.
+    pub(super) copy_bytes_max: Option<u64>,
+    /// The sealed files that are still needed. A long one counts several times.
+    pub(super) files: u64,
+    /// The length of the batches that logs have in them.
+    pub(super) live_bytes: u64,
+    /// The aborted transactions that wait for a segment.
+    pub(super) aborted: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Decision {
+    /// Whether further logs may be postponed.
+    pub(super) postpones: bool,
+    /// Whether the flusher sorts whenever it has nothing else to do.
+    pub(super) has_time: bool,
+    /// For 100 new bytes, sorting must read or write this many, even if producers wait for that.
+    pub(super) percent: u64,
+}
+
+impl Decision {
+    /// Sorting reads and writes each byte, so this is faster than the producers.
+    pub(super) const URGENT: u64 = 300;
+    /// Enough to move quiet logs out of the files of busy ones.
+    const SLOW: u64 = 6;
+}
+
+impl Policy {
+    pub(super) fn decide(&self, load: &Load, random: &dyn Random) -> Decision {
+        let by_test = |postpones, has_time: bool| Decision {
+            postpones,
+            has_time: has_time || load.is_space_wanted || load.is_full,
+            percent: 0,
+        };
+        match self.sorting {
+            Sorting::ByLoad | Sorting::WhenNeeded => self.by_load(load),
+            Sorting::Never => by_test(true, false),
+            Sorting::Random => {
+                by_test(!random.next_u64().is_multiple_of(4), random.next_u64().is_multiple_of(4))
+            }
+        }
+    }
+
+    /// Whether this heavy load has used up `wal.max`. All its records are then sorted, because staying at the limit would cost two
+    /// writes and a read for each byte.
+    pub(super) fn has_reached_max(&self, load: &Load, before: &Load) -> bool {
+        load.files * self.file_len >= self.max_bytes
+            || (before.has_reached_max && (load.is_saturated || load.files > 0))
+    }
+
+    pub(super) fn is_space_short(&self, load: &Load) -> bool {
+        load.is_full || !load.plan.may_postpone(self.file_len)
+    }
+
+    /// How many files may be sorted together. Their records lie on the disk twice until the files are removed.
+    pub(super) fn window_files_max(&self, load: &Load) -> usize {
+        let bytes = load.plan.sorting_window_bytes().min(load.copy_bytes_max.unwrap_or(u64::MAX));
+        usize::try_from(bytes / self.file_len.max(1)).unwrap_or(usize::MAX).max(1)
+    }
+
+    /// Whether sorting goes on although the disk is full. Another program may take each byte that leaves the reserve, so
+    /// sorting must gain space, or not depend on the reserve.
+    pub(super) fn sorts_on_full_disk(&self, load: &Load) -> bool {
+        let gains_space = load.has_deletions || load.live_bytes < load.files * self.file_len / 8 * 7;
+        load.is_full && (gains_space || load.plan.sorts_without_reserve(self.file_len))
+    }
+
+    fn by_load(&self, load: &Load) -> Decision {
+        let bytes = load.files * self.file_len;
+        let is_at_limit = load.has_reached_max
+            || load.files + load.aborted > self.arena_bytes / ARENA_BYTES_PER_ITEM
+            || self.is_space_short(load);
+        let dead = bytes.saturating_sub(load.live_bytes + DEAD_FILES_MIN * self.file_len);
+        // If most bytes are dead, sorting the others costs less than a second write of all would have.
+        let is_urgent = is_at_limit || load.is_space_wanted || dead > load.live_bytes.min(load.plan.free);
+        let percent = if is_urgent {
+            Decision::URGENT
+        } else if dead > bytes / 8 {
+            Decision::SLOW
+        } else {
+            0
+        };
+        Decision {
+            postpones: load.is_saturated && !is_at_limit,
+            has_time: !load.is_saturated || is_urgent,
+            percent,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_that_has_used_up_wal_max_is_not_postponed_again() {
+        let (policy, mut before) =
+            (Policy { file_len: 10, max_bytes: 100, ..Policy::default() }, Load::default());
+        let reached = [(9, true), (10, true), (5, false), (0, true), (0, false), (1, true)].map(
+            |(files, is_saturated)| {
+                before.has_reached_max =
+                    policy.has_reached_max(&Load { files, is_saturated, ..before }, &before);
+                before.has_reached_max
+            },
+        );
+        assert_eq!(reached, [false, true, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_saturated_disk_sorts_only_for_space_or_memory() {
+        let policy =
+            Policy { sorting: Sorting::ByLoad, file_len: 10, max_bytes: 20_000, arena_bytes: 4 << 20 };
+        let busy = Load {
+            is_saturated: true,
+            plan: DiskUsage::of((1 << 20, 1 << 30)),
+            files: 1000,
+            live_bytes: 9500,
+            ..Load::default()
+        };
+        for (load, expected) in [
+            (busy, (true, false, 0)),
+            (Load { is_saturated: false, ..busy }, (false, true, 0)),
+            (Load { live_bytes: 7000, ..busy }, (true, false, 6)),
+            (Load { live_bytes: 4000, ..busy }, (true, true, 300)),
+            (Load { live_bytes: 7000, plan: DiskUsage::of((2000, 1 << 30)), ..busy }, (true, true, 300)),
+            (Load { is_space_wanted: true, ..busy }, (true, true, 300)),
+            (Load { plan: DiskUsage::of((1000, 1 << 30)), ..busy }, (false, true, 300)),
+            (Load { aborted: 4000, ..busy }, (false, true, 300)),
+            (Load { has_reached_max: true, ..busy }, (false, true, 300)),
+        ] {
+            let Decision { postpones, has_time, percent } = policy.by_load(&load);
+            assert_eq!((postpones, has_time, percent), expected, "{load:?}");
+        }
+    }
+}

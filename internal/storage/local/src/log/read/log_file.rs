@@ -1,0 +1,183 @@
+//! The `.log` file of a segment for one reader, and the rule for trusting its bytes.
+//!
+//! A check counts only while its pages stay in the page cache, and for a [limited time](crate::segment::checked::TRUST_PERIOD).
+//! Any read can load evicted pages, which then look as if they had never left. So all readers use a [`LogFile`], which forgets
+//! evicted ranges before it reads. If the system cannot tell what is cached, nothing is trusted.
+
+use std::{io, ops::Range, os::fd::BorrowedFd, sync::Arc};
+
+use ottla_storage::DiskFile;
+use ottla_storage_files::{
+    disk::{is_bad_block, is_cached},
+    segment::Part,
+};
+use parking_lot::Mutex;
+
+use super::readers::Readers;
+use crate::{
+    log::damage::KnownDamage,
+    schedule::{Backlog, Gate},
+    segment::Segment,
+};
+
+/// A read may load this many bytes before its start: btrfs compresses extents of that size.
+const LOADED_BEFORE: u64 = 128 << 10;
+/// The kernel's read-ahead may load this many bytes after the end of a read.
+const LOADED_AFTER: u64 = 16 << 20;
+/// Shorter reads, such as those of a search, do not wait at the gate.
+const GATED_READ_MIN: usize = 64 << 10;
+
+/// A read-only file for one request, or for one pass over the segment.
+#[derive(Debug)]
+pub(crate) struct LogFile {
+    pub(super) segment: Arc<Segment>,
+    pub(super) inner: Arc<dyn DiskFile>,
+    damage: Arc<KnownDamage>,
+    gate: Arc<Gate>,
+    backlog: Backlog,
+    /// How many bytes the reader will probably need after its first read. One question to the system covers them too.
+    expected_bytes: u64,
+    /// The checked parts of this range were found in the page cache.
+    examined: Mutex<Range<u64>>,
+}
+
+impl Readers {
+    /// Opens the batches of a segment. May wait for the disk.
+    pub(crate) fn open_log(&self, segment: &Arc<Segment>) -> io::Result<LogFile> {
+        let file = self.files.of(segment, Part::Log).inspect_err(|_| self.suspect(segment))?;
+        Ok(self.log_file(segment, file, 0))
+    }
+
+    /// The same if the file is open already.
+    pub(super) fn log_file(
+        &self,
+        segment: &Arc<Segment>,
+        inner: Arc<dyn DiskFile>,
+        expected_bytes: u64,
+    ) -> LogFile {
+        let now = self.clock.monotonic();
+        segment.checked().expire(now);
+        LogFile {
+            segment: segment.clone(),
+            inner,
+            damage: self.damage.clone(),
+            gate: self.files.gate.clone(),
+            // A consumer that catches up must be several times as fast as the producers.
+            backlog: Backlog::HIGH,
+            expected_bytes,
+            examined: Mutex::default(),
+        }
+    }
+
+    /// Lets the scrubber examine a segment after an error. If the error lasts, the scrubber reports it.
+    pub(crate) fn suspect(&self, segment: &Segment) {
+        self.damage.suspect(segment.log(), segment.base());
+    }
+}
+
+impl LogFile {
+    /// Sets how urgent the reads are at the gate.
+    pub(crate) fn with_backlog(self, backlog: Backlog) -> Self {
+        Self { backlog, ..self }
+    }
+
+    /// Whether a range was checked, and has been in the page cache since.
+    pub(super) fn is_trusted(&self, from: u64, to: u64) -> bool {
+        self.forget_evicted(from, to - from);
+        self.segment.checked().contains(from, to)
+    }
+
+    /// Copies a range if it needs no check.
+    pub(super) fn read_trusted(&self, from: u64, to: u64, may_wait: bool) -> io::Result<Option<Vec<u8>>> {
+        if !self.is_trusted(from, to) {
+            return Ok(None);
+        }
+        let mut bytes = vec![0; (to - from) as usize];
+        let read = if may_wait {
+            self.inner.read_at(&mut bytes, from)
+        } else {
+            self.inner.read_at_nowait(&mut bytes, from)
+        };
+        Ok((read? == bytes.len()).then_some(bytes))
+    }
+
+    /// Lets the scrubber examine the segment soon.
+    pub(crate) fn suspect(&self) {
+        self.damage.suspect(self.segment.log(), self.segment.base());
+    }
+
+    fn read_in_turns(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        let mut done = 0;
+        while done < buf.len() {
+            let turn = self.gate.untimed_turn(self.backlog);
+            let end = turn.as_ref().map_or(buf.len(), |turn| buf.len().min(done + turn.bytes()));
+            let piece = &mut buf[done..end];
+            // After a miss in the page cache, the kernel would read far ahead.
+            self.inner.start_reading(at + done as u64, piece.len() as u64)?;
+            let read = self.inner.read_at(piece, at + done as u64)?;
+            done += read;
+            if read < piece.len() {
+                break;
+            }
+        }
+        Ok(done)
+    }
+
+    /// Forgets the checked ranges with evicted pages that a read of `len` bytes at `at` may load.
+    fn forget_evicted(&self, at: u64, len: u64) {
+        let (known, limit) = (self.examined.lock().clone(), self.segment.len());
+        let (start, mut from) = if known.contains(&at) { (known.start, known.end) } else { (at, at) };
+        let mut to = limit.min(at + len + if known.is_empty() { self.expected_bytes } else { 0 });
+        if from >= to {
+            return;
+        }
+        *self.examined.lock() = start..to;
+        let is_checked = self.segment.checked().contains(from, to);
+        if is_checked && is_cached(self.inner.as_ref(), from..to) {
+            return;
+        }
+        (from, to) = (from.saturating_sub(LOADED_BEFORE), to + LOADED_AFTER);
+        loop {
+            let Some(part) = self.segment.checked().first_in(from, to) else { return };
+            if !is_cached(self.inner.as_ref(), part.clone()) {
+                self.segment.checked().forget(part.start, part.end);
+            }
+            from = part.end;
+        }
+    }
+}
+
+impl DiskFile for LogFile {
+    fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.forget_evicted(at, buf.len() as u64);
+        // Even a read of cached bytes can make the kernel load later ones.
+        let is_cold = || !is_cached(self.inner.as_ref(), at..self.segment.len().min(at + LOADED_AFTER));
+        let is_gated = buf.len() >= GATED_READ_MIN && !self.gate.is_open(self.backlog) && is_cold();
+        let read = if is_gated { self.read_in_turns(buf, at) } else { self.inner.read_at(buf, at) };
+        if read.as_ref().is_err_and(is_bad_block) {
+            self.suspect();
+        }
+        read
+    }
+
+    fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.forget_evicted(at, buf.len() as u64);
+        self.inner.read_at_nowait(buf, at)
+    }
+
+    fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
+        if !self.gate.is_open(self.backlog) {
+            return Ok(());
+        }
+        self.forget_evicted(at, len);
+        self.inner.start_reading(at, len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+
+    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}

@@ -1,0 +1,112 @@
+//! The state that the reader threads share, and their queue of work.
+
+use std::{collections::VecDeque, fmt, sync::Arc};
+
+use ottla_budget::{RecordWorkers, Untaken, WorkerLimits};
+use ottla_storage::{Clock, LogSettings};
+use parking_lot::{Condvar, Mutex};
+
+use super::{large_batches::LargeBatches, wal_demand::WalDemand};
+use crate::{
+    log::{LocalLog, damage::KnownDamage, epochs::Epochs},
+    segment::{Segment, SegmentFiles},
+};
+
+/// With 256 busy partitions, this many WAL files fill a response of 1 MiB.
+const RUN_FILES_MAX: usize = 32;
+
+/// A read for somebody who waits for the answer. It returns `false` if a thread that may wait for the bucket must repeat it.
+pub(super) type Request = Box<dyn FnMut(&Readers, &Arc<Untaken>) -> bool + Send>;
+
+/// The reader threads and what they read from.
+pub(crate) struct Readers {
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) damage: Arc<KnownDamage>,
+    pub(crate) workers: RecordWorkers,
+    /// The most WAL files in one response, and the distance to the file that is loaded ahead. Consumers of many partitions need
+    /// twice this many files in the page cache.
+    pub(super) run_files: usize,
+    pub(super) demand: Mutex<WalDemand>,
+    pub(super) large_batches: LargeBatches,
+    pub(super) queue: Mutex<Queue>,
+    pub(super) wake: Condvar,
+    pub(super) wake_remote: Condvar,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    pub(super) requests: VecDeque<Request>,
+    pub(super) remote_requests: VecDeque<Request>,
+    /// Segments with a range to read ahead, and the epochs of their logs.
+    pub(super) ahead: VecDeque<(Arc<Segment>, Epochs)>,
+    /// The sequences of sealed files to read ahead.
+    pub(super) sealed_ahead: VecDeque<u64>,
+    /// Closed segments whose indexes must be rebuilt.
+    pub(super) rebuilds: VecDeque<(Arc<Segment>, LogSettings)>,
+    pub(super) stopped: bool,
+}
+
+impl fmt::Debug for Readers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Readers").field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
+impl Readers {
+    /// Creates readers of these files. Starts no thread yet.
+    pub(crate) fn new(
+        files: Arc<SegmentFiles>,
+        clock: Arc<dyn Clock>,
+        damage: Arc<KnownDamage>,
+        workers: WorkerLimits,
+    ) -> Self {
+        Self {
+            files,
+            clock,
+            damage,
+            workers: RecordWorkers::new(workers),
+            run_files: RUN_FILES_MAX,
+            demand: Mutex::default(),
+            large_batches: LargeBatches::default(),
+            queue: Mutex::default(),
+            wake: Condvar::new(),
+            wake_remote: Condvar::new(),
+        }
+    }
+
+    /// A small arena means a small machine, whose page cache holds few WAL files.
+    pub(crate) fn sized_for(self, arena_bytes: usize) -> Self {
+        Self { run_files: (arena_bytes / (2 << 20)).clamp(4, RUN_FILES_MAX), ..self }
+    }
+
+    /// Stops the reader threads after the queued reads. Later requests are refused.
+    pub(crate) fn stop(&self) {
+        self.queue.lock().stopped = true;
+        self.wake.notify_all();
+        self.wake_remote.notify_all();
+    }
+
+    /// Fails the queued reads, after a reader thread has panicked.
+    pub(super) fn abandon(&self) {
+        self.stop();
+        let unanswered =
+            std::mem::replace(&mut *self.queue.lock(), Queue { stopped: true, ..Queue::default() });
+        drop(unanswered);
+    }
+
+    /// Queues a segment for read-ahead. Reads have precedence.
+    pub(super) fn queue_read_ahead(&self, segment: Arc<Segment>, epochs: Epochs) {
+        self.queue.lock().ahead.push_back((segment, epochs));
+        self.wake.notify_one();
+    }
+
+    /// Queues the indexes of a segment for a rebuild, unless the flusher is still writing to them.
+    pub(super) fn want_rebuild(&self, log: &LocalLog, segment: &Arc<Segment>) {
+        let active = log.view(|view| view.active.is_some_and(|active| active.base == segment.base()));
+        if !active && !segment.is_remote() && segment.claim_rebuild() {
+            self.queue.lock().rebuilds.push_back((segment.clone(), log.settings()));
+            self.wake.notify_one();
+        }
+    }
+}

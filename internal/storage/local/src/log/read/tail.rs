@@ -1,0 +1,141 @@
+//! Reads batches that are in no segment and not in memory: unsorted, postponed and replayed ones. It also reports their damage.
+
+use std::{io, ops::Range};
+
+use bytes::Bytes;
+use ottla_records::Offset;
+use ottla_storage::{BLOCK, DiskFile, Log, Read, ReadError, ReadPiece, ReadRequest};
+use ottla_storage_files::{
+    disk::{AlignedBuffer, RemoteError, is_bad_block},
+    segment::Part,
+};
+
+use super::{
+    content::WRONG_CRC,
+    retry::{Attempt, AttemptError},
+    wal_run::{COPY_MAX, check, copy_run},
+};
+use crate::{
+    log::{
+        LocalLog,
+        damage::DamagedFile,
+        view::{Location, TailEntry},
+    },
+    remote_access,
+    schedule::Backlog,
+};
+
+/// In a remote file, each such block with a batch can cost a request.
+const REMOTE_BLOCK: u64 = 64 << 10;
+const REMOTE_BLOCKS_MAX: usize = 16;
+
+/// Reads from the WAL.
+pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Attempt<Read> {
+    // Even a lookup can cost a request to the bucket.
+    if request.max_bytes == 0 && !request.at_least_one {
+        return Ok(Read {
+            bounds: log.bounds(),
+            pieces: Vec::new(),
+            more: true,
+            origin: request.offset.into(),
+        });
+    }
+    let mut run = log.unflushed_run(request.offset, request.max_bytes.min(COPY_MAX))?;
+    run.retain(|entry| entry.base < request.end);
+    let (bounds, origin) = (log.bounds(), request.offset.into());
+    if run.first().is_none_or(|first| first.len as usize > request.max_bytes && !request.at_least_one) {
+        return Ok(Read { bounds, pieces: Vec::new(), more: true, origin });
+    }
+    if remote_access::is_allowed() {
+        let neighbours = run.chunk_by(|one, next| {
+            one.wal.number == next.wal.number && one.at / REMOTE_BLOCK == next.at / REMOTE_BLOCK
+        });
+        run.truncate(neighbours.take(REMOTE_BLOCKS_MAX).map(<[_]>::len).sum());
+    } else {
+        log.readers.load_wanted_files(log.id, &mut run);
+    }
+    let (bytes, next) = read_run(log, &run)?;
+    let more = next < bounds.high_watermark.min(request.end);
+    Ok(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more, origin })
+}
+
+/// The batch that holds `offset`, and maybe those after it within `max_bytes`.
+pub(super) fn bytes_at(log: &LocalLog, offset: Offset, max_bytes: usize) -> Attempt<Bytes> {
+    Ok(read_run(log, &log.unflushed_run(offset, max_bytes.min(COPY_MAX))?)?.0)
+}
+
+/// The result of a read at `offset` for a consumer.
+pub(super) fn for_consumer<T>(offset: Offset, result: Attempt<T>) -> Attempt<T, ReadError> {
+    result.map_err(|error| match error {
+        AttemptError::Moved => AttemptError::Moved,
+        AttemptError::Failed(error) => AttemptError::Failed(match is_damage(&error) {
+            true => ReadError::Damaged { offset, detail: error.to_string().into() },
+            false => ReadError::Failed(format!("the write-ahead log at offset {offset}: {error}").into()),
+        }),
+    })
+}
+
+/// Reads the batches of a run up to the first one that cannot be read, and returns the offset after them too. Fails if there is none.
+fn read_run(log: &LocalLog, run: &[TailEntry]) -> Attempt<(Bytes, Offset)> {
+    let first = run.first().ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
+    if let (Some(bytes), 1) = (&first.bytes, run.len()) {
+        return Ok((bytes.clone(), first.next));
+    }
+    // A consumer that catches up must be several times as fast as the producers.
+    if let (bytes, count @ 1..) = copy_run(&log.readers.files, run, Backlog::HIGH) {
+        return Ok((bytes, run[count - 1].next));
+    }
+    let alone = read_batch(first).map_err(|error| log.moved_or(first.base, error));
+    Ok((alone.inspect_err(|error| note_error(log, first, error))?, first.next))
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData || is_bad_block(error) || RemoteError::is_damage(error)
+}
+
+/// Makes it known that the flusher has moved a damaged batch into a segment.
+pub(crate) fn note_flushed_damage(log: &LocalLog, offsets: Range<Offset>) {
+    let base = log.view(|view| match view.location(offsets.start)? {
+        Location::Segment(at) => Some(view.segments[at].base()),
+        Location::Tail(_) | Location::Sealed(_) | Location::End => None,
+    });
+    if let Some(base) = base {
+        log.readers.damage.found(log.id, DamagedFile::Segment(base, Part::Log), offsets, WRONG_CRC);
+    }
+}
+
+/// Makes it known if a batch cannot be read because it is damaged.
+fn note_error(log: &LocalLog, entry: &TailEntry, error: &AttemptError<io::Error>) {
+    if matches!(error, AttemptError::Failed(error) if is_damage(error)) {
+        let file = DamagedFile::Wal(entry.wal.number);
+        log.readers.damage.found(
+            log.id,
+            file,
+            entry.base..entry.next,
+            "a batch differs from what was written",
+        );
+    }
+}
+
+/// Reads a batch from the write-ahead log, and checks it against the batch that was written.
+///
+/// # Errors
+/// If the disk fails, or if the bytes differ from what was written.
+pub(crate) fn read_batch(entry: &TailEntry) -> io::Result<Bytes> {
+    let (mut blocks, range) = read_blocks(entry, |file, buf, at| file.read_at(buf, at))?;
+    check(&mut blocks[range.clone()], entry)?;
+    Ok(Bytes::from_owner(blocks).slice(range))
+}
+
+/// Reads the blocks that hold a batch, and returns its range in them. Bytes beyond the end of the file are zeros.
+pub(crate) fn read_blocks(
+    entry: &TailEntry,
+    read: fn(&dyn DiskFile, &mut [u8], u64) -> io::Result<usize>,
+) -> io::Result<(AlignedBuffer, Range<usize>)> {
+    let skipped = entry.at as usize % BLOCK;
+    let range = skipped..skipped + entry.len as usize;
+    let mut blocks = AlignedBuffer::new(range.end);
+    let len = read(entry.wal.file.as_ref(), blocks.as_mut(), entry.at - skipped as u64)?;
+    blocks[len..].fill(0);
+    Ok((blocks, range))
+}

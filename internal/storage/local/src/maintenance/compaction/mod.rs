@@ -1,0 +1,198 @@
+//! The cleaner: removes the records of compacted logs that have a later record with the same key.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `plan` | closes the segments that are due, and hands the closed ones to the planner |
+//! | `round` | one round: maps the keys of the new records, then rewrites the segments in order |
+//! | `source`, `output` | read the old segments, and write a new one |
+//! | `replace` | puts the new segment in the place of the old ones |
+//! | `shorten` | copies the end of a segment, for the limit for the whole disk |
+//! | `team` | divides the logs and the memory among several threads |
+//! | `pacer` | pauses, the limit of bytes per second, and the stop |
+//!
+//! [`ottla_storage::compaction`] decides when a round is due, and which records and markers stay.
+//!
+//! An error before a [swap](crate::segment::swap) changes nothing, and the log is tried again later. So does a full disk at
+//! its commit. Any other error during a swap stops the store.
+
+mod output;
+mod pacer;
+mod plan;
+mod replace;
+mod round;
+mod shorten;
+mod source;
+mod team;
+
+use std::{
+    collections::HashMap,
+    io::{self, ErrorKind},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_records::LogId;
+use ottla_storage::{
+    Clock, Log, Random, StorageMetrics, SyncError, TimeJudge,
+    compaction::CompactionNeed,
+    conditions::{Case, Conditions, causes::COMPACTION_FAILS},
+};
+use ottla_storage_files::{disk::system, faults::Faults};
+use parking_lot::Mutex;
+use thiserror::Error;
+
+use self::team::Failure;
+pub(crate) use self::{pacer::Pacer, plan::Closed, team::CleanerTeam};
+use crate::{
+    flush::RunWriter,
+    log::{LocalLog, Logs, Readers},
+    schedule::{Backlog, Turn},
+    segment::SegmentFiles,
+    wal::Arena,
+    work_queues::{Removals, RetentionQueue},
+};
+
+/// The longest pause while a log waits for a checkpoint.
+const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
+/// Passes grow longer if the cleaner falls behind. After this time, it hardly waits at the gate.
+const LONG_PASS: Duration = Duration::from_secs(60);
+
+/// Why a round, or the shortening of a segment, ended early.
+#[derive(Debug, Error)]
+pub(crate) enum CleanError {
+    #[error("the store is stopping")]
+    Stopping,
+    /// The log is deleted, or its segments or its start are not as planned.
+    #[error("the log has changed")]
+    LogChanged,
+    #[error("the log is no longer compacted")]
+    NotCompacted,
+    /// Another thread has the lease, or a transaction is open. Only shortening ends this way.
+    #[error("resource busy")]
+    Busy,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl From<SyncError> for CleanError {
+    fn from(error: SyncError) -> Self {
+        Self::Io(error.into())
+    }
+}
+
+/// A cleaner thread, or the cleaner of the retention thread.
+pub(crate) struct Cleaner {
+    /// Its number in the team; `None` in the retention thread.
+    pub(crate) number: Option<usize>,
+    pub(crate) team: Arc<CleanerTeam>,
+    pub(crate) logs: Logs,
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) readers: Arc<Readers>,
+    /// Moves the records of quiet logs into segments.
+    pub(crate) writer: RunWriter,
+    pub(crate) removals: Arc<Removals>,
+    pub(crate) retention: Arc<RetentionQueue>,
+    /// Lends the memory of a round.
+    pub(crate) arena: Arena,
+    /// When `max.compaction.lag.ms` last closed a segment of each log.
+    pub(crate) closed_at: HashMap<LogId, Duration>,
+    pub(crate) pass_began: Duration,
+    pub(crate) pacer: Arc<Pacer>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) time: Arc<TimeJudge>,
+    pub(crate) random: Arc<dyn Random>,
+    pub(crate) faults: Faults,
+    pub(crate) conditions: Conditions,
+    pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
+}
+
+impl Cleaner {
+    /// Runs until it is told to stop, or until the store fails. Each pass gives each of its logs one round.
+    pub(crate) fn run(mut self) {
+        system().lower_priority();
+        let (mut pause, team) = (Duration::MAX, self.team.clone());
+        while let Some(pace) = self.pacer.pause(pause) {
+            (pause, self.pass_began) = (Duration::MAX, self.clock.monotonic());
+            let mut logs =
+                Vec::from_iter(self.logs.lock().values().filter(|log| log.is_compacted()).cloned());
+            let mut failed = team.failed.lock();
+            *failed = logs.iter().filter_map(|log| failed.remove_entry(&log.id())).collect();
+            let is_recent =
+                |failure: &Failure| self.clock.monotonic() - failure.at < pace.pause_after_error();
+            logs.retain(|log| {
+                Some(team.cleaner_of(log.id())) == self.number
+                    && !failed.get(&log.id()).is_some_and(is_recent)
+            });
+            drop(failed);
+            self.closed_at = logs.iter().filter_map(|log| self.closed_at.remove_entry(&log.id())).collect();
+            for log in logs {
+                if self.pacer.is_stopped() || self.faults.first().is_some() {
+                    return;
+                }
+                let first_segment = || log.view(|view| view.segments.first().map(|first| first.base()));
+                let first_before = first_segment();
+                let visited = self.visit(&log);
+                let mut failed = team.failed.lock();
+                failed.remove(&log.id());
+                match visited {
+                    Ok(until_next) => pause = pause.min(until_next),
+                    Err(CleanError::Stopping | CleanError::LogChanged | CleanError::NotCompacted) => {}
+                    Err(_) if log.is_deleted() => {}
+                    // Retention has removed a segment. The log start may have moved long before that.
+                    Err(CleanError::Io(error))
+                        if error.kind() == ErrorKind::NotFound && first_segment() != first_before => {}
+                    Err(error) => {
+                        let case = Case::of_log(&log.name(), &error);
+                        self.conditions.raise(&COMPACTION_FAILS, case.clone());
+                        failed.insert(log.id(), Failure { at: self.clock.monotonic(), case });
+                    }
+                }
+            }
+            let failed = team.failed.lock();
+            let cases = Vec::from_iter(failed.values().map(|failure| failure.case.clone()));
+            self.metrics.lock().set_compaction_failures(&cases);
+            self.conditions.set(&COMPACTION_FAILS, cases);
+        }
+    }
+
+    /// Waits until this many bytes may be read or written. Retention must keep up with producers, so only the stop affects it.
+    fn allow(&self, bytes: usize) -> Result<(), CleanError> {
+        if self.number.is_some() { self.pacer.allow(bytes) } else { self.pacer.sleep(Duration::ZERO) }
+    }
+
+    /// Waits at the gate. Retention copies only when the disk is nearly full, so it does not wait.
+    fn turn(&self) -> Option<Turn<'_>> {
+        self.files.gate.turn(self.backlog())
+    }
+
+    fn backlog(&self) -> Backlog {
+        if self.number.is_none() {
+            return Backlog::URGENT;
+        }
+        let elapsed = self.clock.monotonic().saturating_sub(self.pass_began);
+        Backlog::of(elapsed.as_secs(), 0..LONG_PASS.as_secs()).min(Backlog::HIGH)
+    }
+
+    /// Runs a round if one is due, and returns the time until the next visit.
+    fn visit(&mut self, log: &Arc<LocalLog>) -> Result<Duration, CleanError> {
+        let Some(compaction) = log.settings().compaction else { return Ok(Duration::MAX) };
+        let lease = &log.lease();
+        // A round needs all segments, so it waits for their download.
+        if log.view(|view| view.segments.iter().any(|segment| segment.is_remote())) {
+            return Ok(Duration::MAX);
+        }
+        let now = self.time.now_for_compaction(&compaction);
+        let Some(plan) = self.plan(log, now.earliest)? else { return Ok(Duration::MAX) };
+        Ok(match plan.need.clone() {
+            CompactionNeed::Nothing => Duration::MAX,
+            CompactionNeed::MoreSegments => {
+                self.writer.flush_queue.want_checkpoint(log);
+                CHECKPOINT_PAUSE
+            }
+            CompactionNeed::Round(dirty) => {
+                let needs_more = self.clean(lease, plan, dirty, now)?;
+                if needs_more { Duration::ZERO } else { Duration::MAX }
+            }
+        })
+    }
+}

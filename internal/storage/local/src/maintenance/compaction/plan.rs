@@ -1,0 +1,118 @@
+//! Closes the segments of a log that are due, and asks [`Cleanable`] whether the closed ones need a round.
+
+use std::{io, sync::Arc};
+
+use ottla_records::{Offset, TimestampMs};
+use ottla_storage::{
+    Compaction, Log, LogSettings,
+    compaction::{Cleanable, CompactionNeed, SegmentSummary},
+};
+use ottla_storage_files::disk::is_full;
+
+use super::Cleaner;
+use crate::{log::LocalLog, schedule::Backlog, segment::Segment};
+
+/// A closed segment.
+pub(crate) struct Closed {
+    pub(crate) segment: Arc<Segment>,
+    /// The base offset of the next one.
+    pub(crate) end: Offset,
+}
+
+impl Closed {
+    fn summary(&self) -> SegmentSummary {
+        let cleaned = self.segment.cleaned();
+        SegmentSummary {
+            offsets: self.segment.base()..self.end,
+            bytes: self.segment.len(),
+            clean_end: cleaned.map(|it| it.clean_end),
+            horizon: cleaned.and_then(|it| it.horizon),
+        }
+    }
+}
+
+/// The settings and segments of a log at one moment, and the work that it needs.
+pub(super) struct LogPlan {
+    pub(super) settings: LogSettings,
+    pub(super) compaction: Compaction,
+    pub(super) segments: Vec<Closed>,
+    pub(super) need: CompactionNeed,
+}
+
+impl Cleaner {
+    /// `None` if the log is no longer compacted.
+    pub(super) fn plan(&mut self, log: &Arc<LocalLog>, now: TimestampMs) -> io::Result<Option<LogPlan>> {
+        let settings = self.writer.settings(log);
+        let Some(compaction) = settings.compaction else { return Ok(None) };
+        self.sort(log).and_then(|()| self.close_segments(log, &settings, &compaction, now)).inspect_err(
+            |error| {
+                if !is_full(error) {
+                    self.faults.report(&format!("writing a segment failed: {error}"));
+                }
+            },
+        )?;
+
+        let (segments, last_stable, checkpointed) = log.view(|view| {
+            let closed =
+                view.segments.windows(2).map(|pair| Closed { segment: pair[0].clone(), end: pair[1].base() });
+            (Vec::from_iter(closed), view.bounds().last_stable, view.checkpointed_segment)
+        });
+        let cleanable = Cleanable::new(
+            &compaction,
+            now,
+            self.writer.flush_queue.uncopied.unheld_end(log.id(), settings.cleanable_end(last_stable)),
+            segments.iter().map(Closed::summary),
+            |at| self.readers.segment_time(log, &segments[at].segment),
+            |at| self.readers.first_time(log, &segments[at].segment),
+        )?;
+        // Recovery could still truncate the segments that are newer than the last checkpoint.
+        let need = cleanable.need(checkpointed.unwrap_or(Offset::ZERO));
+        Ok(Some(LogPlan { settings, compaction, segments, need }))
+    }
+
+    /// Sorts the records that a log has from before its topic was compacted. Under an endless load, the flusher never would.
+    fn sort(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
+        let Some(unsorted) = log.view(|view| view.unsorted) else { return Ok(()) };
+        // These copies free no file. With little space, the flusher sorts all logs together instead.
+        while !self.pacer.is_stopped()
+            && !self.files.sealed.space.is_urgent()
+            && self.writer.sort_run(log, unsorted.last_file + 1, Backlog::HALF)? > 0
+        {}
+        // Otherwise the log could stay postponed.
+        self.flush_tail(log)
+    }
+
+    /// Skips a log with unsorted records, because nothing could interrupt their copy.
+    fn flush_tail(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
+        match log.view(|view| view.unsorted) {
+            None => self.writer.flush_log(log, 0, &|| Backlog::HALF),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Closes the segments that are due. The records of a quiet log may otherwise stay in the WAL for long.
+    fn close_segments(
+        &mut self,
+        log: &Arc<LocalLog>,
+        settings: &LogSettings,
+        compaction: &Compaction,
+        wall_time: TimestampMs,
+    ) -> io::Result<()> {
+        let (first, is_old, bytes) = log.view(|view| {
+            let bytes = view.active.map_or(0, |it| it.len) + view.tail_bytes as u64;
+            (view.first_time(), view.spans_more_than(settings.segment_age), bytes)
+        });
+        let Some(first) = first else { return Ok(()) };
+        // Records can arrive with old timestamps, or without any. They must not close a segment in each pass.
+        let now = self.clock.monotonic();
+        let is_overdue = compaction.is_overdue(first, wall_time)
+            && self.closed_at.get(&log.id()).is_none_or(|at| Some(now - *at) >= compaction.max_lag);
+        if is_overdue || is_old || bytes > settings.segment_bytes.into() {
+            self.flush_tail(log)?;
+        }
+        if is_overdue && self.writer.close_segment(log)? {
+            self.closed_at.insert(log.id(), now);
+        }
+        Ok(())
+    }
+}

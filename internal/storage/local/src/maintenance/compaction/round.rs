@@ -1,0 +1,185 @@
+//! One round: maps the keys of the new records, and then rewrites all segments up to the last mapped record.
+//!
+//! Segments are replaced from the oldest on. So a tombstone or a marker never goes before the records that it hides, wherever
+//! a crash interrupts the round.
+
+use std::{
+    collections::VecDeque,
+    io::{self, ErrorKind},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_budget::UnreadableBatch;
+use ottla_records::{LeaderEpoch, Offset};
+use ottla_storage::{
+    Log, LogSettings, WallTime,
+    compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
+};
+use ottla_storage_files::segment::Cleaned;
+
+use super::{
+    CleanError, Cleaner,
+    output::Output,
+    plan::{Closed, LogPlan},
+    replace::Replacement,
+    source::Source,
+};
+use crate::{
+    log::{Lease, LocalLog},
+    wal::Loan,
+};
+
+/// The most segments that become one. Their files are open during the swap.
+const MERGED_MAX: usize = 8;
+/// The usual memory for buffers and codecs.
+pub(super) const BUFFER_BYTES: usize = 4 << 20;
+/// A round takes memory from busy producers in steps of this many bytes, with a pause before each.
+const LOAN_STEP: usize = 1 << 20;
+const LOAN_PAUSE: Duration = Duration::from_millis(30);
+
+/// The second half of a round.
+struct Rewrite<'a> {
+    cleaner: &'a Cleaner,
+    log: &'a Arc<LocalLog>,
+    settings: LogSettings,
+    rules: CompactionRules,
+    mapped_end: Offset,
+    /// The segments that are left to do.
+    segments: VecDeque<Closed>,
+}
+
+impl Cleaner {
+    /// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
+    pub(super) fn clean(
+        &self,
+        lease: &Lease<'_>,
+        plan: LogPlan,
+        dirty: Range<Offset>,
+        now: WallTime,
+    ) -> Result<bool, CleanError> {
+        let log = lease.log();
+        let mut share = self.team.share();
+        let began = self.clock.monotonic();
+        let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
+        share.keep(keys.bytes());
+        let loan = self.borrow(keys.bytes() + BUFFER_BYTES)?;
+        let mut filter = RecordFilter::new(&self.readers.workers, BUFFER_BYTES);
+        for closed in &plan.segments {
+            let (start, base) = (dirty.start, closed.segment.base());
+            if keys.wants(base..closed.end)
+                && let Err(error) = self.map_keys(log, closed, &mut keys, &mut filter)
+            {
+                // The segments before an unreadable one can still be cleaned.
+                drop((keys, loan, filter, share));
+                if start < base && matches!(&error, CleanError::Io(it) if it.kind() == ErrorKind::InvalidData)
+                {
+                    self.clean(lease, plan, start..base, now)?;
+                }
+                return Err(error);
+            }
+        }
+
+        let LogPlan { settings, compaction, mut segments, .. } = plan;
+        let mapped_end = keys.end();
+        segments.retain(|it| it.segment.base() < mapped_end);
+        let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
+        let rules = CompactionRules::new(
+            keys,
+            filter,
+            now,
+            compaction.delete_retention,
+            log.bounds().high_watermark.plus(-1),
+        );
+        let mut rewrite =
+            Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
+        while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
+            bytes_after += self.replace(lease, base, rewrite.write(base))?;
+        }
+        {
+            let mut metrics = self.metrics.lock();
+            metrics.compacted_bytes += bytes_before;
+            metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
+        }
+        let ms = (self.clock.monotonic() - began).as_millis();
+        tracing::info!(
+            bytes_before,
+            bytes_after,
+            ms,
+            "{}: compacted the records before offset {mapped_end}",
+            log.name()
+        );
+        Ok(mapped_end < dirty.end)
+    }
+
+    /// Borrows memory from the arena. If that is well filled, a sudden loan would stop the producers until all logs are flushed.
+    fn borrow(&self, bytes: usize) -> Result<Vec<Loan>, CleanError> {
+        let mut loans = Vec::new();
+        for lent in (0..bytes).step_by(LOAN_STEP) {
+            let is_tight = self.arena.held() + (bytes - lent) > self.arena.limit() / 2;
+            if lent > BUFFER_BYTES && is_tight && !self.files.gate.is_open(self.backlog()) {
+                self.pacer.sleep(LOAN_PAUSE)?;
+            }
+            loans.push(self.arena.loan(LOAN_STEP.min(bytes - lent)));
+        }
+        Ok(loans)
+    }
+
+    fn map_keys(
+        &self,
+        log: &LocalLog,
+        closed: &Closed,
+        keys: &mut KeyMap,
+        filter: &mut RecordFilter,
+    ) -> Result<(), CleanError> {
+        let mut source = Source::open(self, log, closed)?;
+        while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
+            keys.add(&batch, filter).map_err(unreadable)?;
+        }
+        // The offsets of these keys are proven only at the end of a sealed segment.
+        while closed.segment.seal().is_some() && source.next()?.is_some() {}
+        Ok(())
+    }
+}
+
+impl Rewrite<'_> {
+    /// Compacts the next segments into a new one.
+    fn write(&mut self, base: Offset) -> Result<Replacement, CleanError> {
+        let settings = &self.settings;
+        let mut output = Output::create(self.cleaner, self.log.id(), base, settings)?;
+        let (mut old, mut cleaned, mut epoch) = (Vec::new(), Cleaned::unknown(base, base), LeaderEpoch(0));
+        let period = |it: &Closed| {
+            let retention = settings.retention_age?;
+            Some(retention_period(self.cleaner.readers.segment_time(self.log, &it.segment).ok()?, retention))
+        };
+        let first_period = self.segments.front().and_then(period);
+        let fits = |len, next: &Closed| {
+            len + next.segment.len() <= u64::from(settings.segment_bytes)
+                && next.end.0 - base.0 <= i32::MAX.into()
+        };
+        while let Some(closed) = self.segments.pop_front_if(|next| {
+            old.is_empty()
+                || (old.len() < MERGED_MAX && period(next) == first_period && fits(output.len(), next))
+        }) {
+            let mut source = Source::open(self.cleaner, self.log, &closed)?;
+            while let Some(batch) = source.next()? {
+                if let Some(KeptBatch { batch, horizon }) = self.rules.apply(&batch).map_err(unreadable)? {
+                    output.append(batch.header(), batch.bytes())?;
+                    cleaned.records_end = batch.header().next_offset();
+                    cleaned.horizon = cleaned.horizon.into_iter().chain(horizon).min();
+                }
+            }
+            (cleaned.end, cleaned.clean_end, epoch) =
+                (closed.end, closed.end.min(self.mapped_end), source.epoch);
+            cleaned.time = cleaned.time.max(self.cleaner.readers.segment_time(self.log, &closed.segment)?);
+            old.push(closed.segment.clone());
+        }
+        let new = output.finish(cleaned, epoch)?;
+        if self.log.is_compacted() { Ok((old, new)) } else { Err(CleanError::NotCompacted) }
+    }
+}
+
+fn unreadable(error: UnreadableBatch) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error)
+}

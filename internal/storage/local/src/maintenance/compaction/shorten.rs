@@ -1,0 +1,70 @@
+//! Replaces the first segment of a log by a copy of its end, for the limit for the whole disk.
+
+use std::{io, sync::Arc};
+
+use ottla_records::Offset;
+use ottla_storage::{DiskFile, Log};
+use ottla_storage_files::segment::{Cleaned, Headers, OFFSET_ENTRY, Part, entries_before, read_offset_entry};
+
+use super::{
+    CleanError, Cleaner,
+    output::Output,
+    plan::Closed,
+    source::{Cut, Source},
+};
+use crate::{
+    log::{Lease, LocalLog},
+    segment::Segment,
+};
+
+impl Cleaner {
+    /// Finds the cut that keeps at most this many bytes, or else the last batch.
+    pub(crate) fn find_cut(&self, segment: &Arc<Segment>, kept_bytes: u64) -> io::Result<Cut> {
+        let (file, wanted) = (self.readers.open_log(segment)?, segment.len().saturating_sub(kept_bytes));
+        let from = self.indexed_before(segment, &file, wanted).unwrap_or(0);
+        let mut headers = Headers::new(&file, from, segment.len()).with_gaps(segment.has_gaps());
+        let mut cut = Cut { at: 0, offset: segment.base() };
+        while cut.at < wanted
+            && let Some((at, header)) = headers.next()?
+        {
+            cut = Cut { at, offset: header.base_offset };
+        }
+        if cut.at > 0 { Ok(cut) } else { Err(io::Error::other("it has only one batch")) }
+    }
+
+    /// The position of the last indexed batch before `limit`. `None` if the index is of no use.
+    fn indexed_before(&self, segment: &Arc<Segment>, file: &dyn DiskFile, limit: u64) -> Option<u64> {
+        let (index, mut entry) = (self.files.of(segment, Part::Index).ok()?, [0; OFFSET_ENTRY]);
+        let read = |buf: &mut [u8], at| index.read_at(buf, at);
+        let count =
+            entries_before(read, segment.index_len(), segment.base(), Offset(i64::MAX), limit).ok()?;
+        read(&mut entry, count.checked_sub(1)? * OFFSET_ENTRY as u64).ok()?;
+        let (last_offset, at) = read_offset_entry(segment.base(), entry);
+        let (_, header) = Headers::new(file, at, segment.len()).next().ok()??;
+        (header.last_offset() == last_offset).then_some(at)
+    }
+
+    /// Frees the bytes before the cut. The log start must have reached it durably.
+    pub(crate) fn shorten(&self, lease: &Lease<'_>, closed: &Closed, cut: Cut) -> Result<(), CleanError> {
+        let log = lease.log();
+        let written = self.copy_end(log, closed, cut).map(|new| (vec![closed.segment.clone()], new));
+        self.replace(lease, closed.segment.base(), written).map(drop)
+    }
+
+    fn copy_end(&self, log: &LocalLog, closed: &Closed, cut: Cut) -> Result<Segment, CleanError> {
+        let (settings, base) = (log.settings(), closed.segment.base());
+        let mut cleaned = Cleaned {
+            records_end: base,
+            time: self.readers.segment_time(log, &closed.segment)?,
+            ..closed.segment.cleaned().copied().unwrap_or(Cleaned::unknown(base, closed.end))
+        };
+        let mut output = Output::create(self, log.id(), base, &settings)?;
+        let mut source = Source::open(self, log, closed)?;
+        source.skip_to(cut);
+        while let Some(batch) = source.next()? {
+            output.append(batch.header(), batch.bytes())?;
+            cleaned.records_end = batch.header().next_offset();
+        }
+        output.finish(cleaned, source.epoch)
+    }
+}

@@ -1,0 +1,168 @@
+//! Reads the batches of a closed segment, checks them, and leaves out those that are aborted or deleted.
+
+use std::{
+    fmt::Display,
+    io::{self, ErrorKind},
+};
+
+use bytes::BytesMut;
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, RecordBatch, batch::HEADER_SIZE};
+use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError, compaction::BatchVisibility};
+use ottla_storage_files::segment::{Part, Seal, crc_matches, file_name, may_follow};
+
+use super::{CleanError, Cleaner, plan::Closed};
+use crate::{
+    log::{LocalLog, LogFile},
+    wal::Loan,
+};
+
+/// How many bytes to read at a time.
+const WINDOW: usize = 256 << 10;
+/// A longer batch gets its memory only after its CRC was checked.
+const LARGE_BATCH: usize = 2 << 20;
+/// How many aborted transactions to look up at a time.
+const ABORTED_AT_ONCE: usize = 4096;
+
+/// The batches of a segment that are neither aborted nor deleted.
+pub(super) struct Source<'a> {
+    cleaner: &'a Cleaner,
+    log: &'a LocalLog,
+    closed: &'a Closed,
+    file: LogFile,
+    /// The seal of the batches so far.
+    seal: Seal,
+    log_start: Offset,
+    /// The position of the next batch.
+    at: u64,
+    /// The offset after the previous batch.
+    next: Offset,
+    /// The leader epoch of the previous batch.
+    pub(super) epoch: LeaderEpoch,
+    /// The bytes from `at` on.
+    buffer: BytesMut,
+    /// The memory for a large batch and its copy.
+    loan: Option<Loan>,
+    /// Knows the aborted transactions that begin before `searched`.
+    visibility: BatchVisibility,
+    searched: Offset,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn open(cleaner: &'a Cleaner, log: &'a LocalLog, closed: &'a Closed) -> io::Result<Self> {
+        let log_start = log.bounds().log_start;
+        Ok(Self {
+            cleaner,
+            log,
+            closed,
+            file: cleaner.readers.open_log(&closed.segment)?.with_backlog(cleaner.backlog()),
+            seal: Seal::EMPTY,
+            log_start,
+            at: 0,
+            next: closed.segment.base(),
+            epoch: LeaderEpoch(0),
+            buffer: BytesMut::new(),
+            loan: None,
+            visibility: BatchVisibility::new(log_start, Vec::new()),
+            searched: Offset::ZERO,
+        })
+    }
+
+    /// Avoids reading the deleted batches before a cut, unless the seal needs them. Call it before the first read.
+    pub(super) fn skip_to(&mut self, cut: Cut) {
+        if self.closed.segment.seal().is_none() {
+            (self.at, self.next) = (cut.at, cut.offset);
+        }
+    }
+
+    /// The next batch; `None` at the end.
+    pub(super) fn next(&mut self) -> Result<Option<RecordBatch>, CleanError> {
+        while self.at < self.closed.segment.len() {
+            let batch = self.read()?;
+            let header = batch.header();
+            if header.is_transactional() && header.base_offset >= self.searched && self.next > self.log_start
+            {
+                self.search_aborted(header.base_offset.max(self.log_start))?;
+            }
+            if self.visibility.shows(header) {
+                return Ok(Some(batch));
+            }
+        }
+        if self.closed.segment.seal().is_some_and(|seal| seal != self.seal) {
+            return Err(self.damaged(&"its batches are not those that compaction wrote"));
+        }
+        if self.next == self.closed.end { Ok(None) } else { Err(self.damaged(&"records are missing")) }
+    }
+
+    fn read(&mut self) -> Result<RecordBatch, CleanError> {
+        self.fill(HEADER_SIZE)?;
+        let header = BatchHeader::parse(&self.buffer).map_err(|error| self.damaged(&error))?;
+        if !may_follow(self.next, header.base_offset, self.closed.segment.has_gaps())
+            || header.next_offset() > self.closed.end
+        {
+            return Err(self.damaged(&"a batch has the wrong offset"));
+        }
+        let is_large = header.length > LARGE_BATCH;
+        if is_large && !crc_matches(|buf, at| self.file.read_at(buf, at), self.at, &header)? {
+            return Err(self.damaged(&"a batch does not match its CRC"));
+        }
+        self.loan = is_large.then(|| self.cleaner.arena.loan(2 * header.length));
+        self.fill(header.length)?;
+        let batch = RecordBatch::parse(self.buffer.split_to(header.length).freeze());
+        if is_large {
+            self.buffer = BytesMut::new();
+        }
+        let batch = batch
+            .and_then(|batch| batch.check_crc().map(|()| batch))
+            .map_err(|error| self.damaged(&error))?;
+        self.seal.add(self.closed.segment.base(), self.at, &header);
+        (self.at, self.next, self.epoch) =
+            (self.at + header.length as u64, header.next_offset(), header.leader_epoch);
+        Ok(batch)
+    }
+
+    /// Reads until the buffer has `len` bytes.
+    fn fill(&mut self, len: usize) -> Result<(), CleanError> {
+        let have = self.buffer.len();
+        if have < len {
+            if self.log.is_deleted() {
+                return Err(CleanError::LogChanged);
+            }
+            self.buffer.resize(len.max(WINDOW.min((self.closed.segment.len() - self.at) as usize)), 0);
+            self.cleaner.allow(self.buffer.len() - have)?;
+            if have + self.file.read_at(&mut self.buffer[have..], self.at + have as u64)? < self.buffer.len()
+            {
+                return Err(self.damaged(&"the file ends too early"));
+            }
+        }
+        Ok(())
+    }
+
+    fn search_aborted(&mut self, from: Offset) -> Result<(), CleanError> {
+        let mut search = AbortedSearch::new(from..self.closed.end, ABORTED_AT_ONCE);
+        let indexes = self.log.view(|view| view.search_aborted(&mut search));
+        let search =
+            self.cleaner.readers.find_aborted(self.log, &indexes, search).map_err(|error| match error {
+                ReadError::OutOfRange { .. } => CleanError::LogChanged,
+                error => io::Error::other(error).into(),
+            })?;
+        self.searched = search.range().end;
+        self.visibility = BatchVisibility::new(self.log_start, search.into_found());
+        Ok(())
+    }
+
+    fn damaged(&self, what: &dyn Display) -> CleanError {
+        self.file.suspect();
+        let (name, log, at) = (file_name(self.closed.segment.base(), Part::Log), self.log.id(), self.at);
+        CleanError::Io(io::Error::new(
+            ErrorKind::InvalidData,
+            format!("{name} of log {log} is damaged at position {at}: {what}; run `ottla storage check`"),
+        ))
+    }
+}
+
+/// The first batch that stays.
+#[derive(Clone, Copy)]
+pub(crate) struct Cut {
+    pub(super) at: u64,
+    pub(crate) offset: Offset,
+}

@@ -1,0 +1,16 @@
+//! The threads that delete, compact, evict and verify stored records.
+
+mod compaction;
+mod freeing;
+mod remover;
+mod retention;
+mod scrub;
+
+pub use self::scrub::{Progress, SCRUB_FILE, reset_progress};
+pub(crate) use self::{
+    compaction::{Cleaner, CleanerTeam, Pacer},
+    freeing::Freeing,
+    remover::Remover,
+    retention::{DiskLimit, Eviction, Retention},
+    scrub::{OtherFiles, ScrubState, Scrubber},
+};

@@ -1,0 +1,205 @@
+//! The segments and unsorted records that the limit for the whole disk may delete, oldest first.
+
+use std::{cmp::Reverse, collections::BinaryHeap, io, sync::Arc};
+
+use ottla_records::{Offset, TimestampMs};
+use ottla_storage::Log;
+use ottla_storage_files::segment::Part;
+
+use super::large_segments::LargeSegment;
+use crate::{
+    log::{LocalLog, Readers, UnsortedRest},
+    segment::{Segment, SegmentFiles},
+    space::SegmentSizes,
+    work_queues::disk_bytes,
+};
+
+/// A smaller segment is not worth a copy.
+const LARGE_BYTES: u64 = 1 << 20;
+/// With less space, the files of a copy would not fit.
+const COPY_BYTES_MIN: u64 = 64 << 10;
+
+/// A log whose records may be deleted, at one moment.
+pub(super) struct ExpendableLog {
+    pub(super) log: Arc<LocalLog>,
+    segments: Vec<Arc<Segment>>,
+    /// How many of the segments are closed.
+    closed: usize,
+    /// How many of the segments will be deleted.
+    chosen: usize,
+    /// The segment after them, if its older part will be deleted.
+    pub(super) shortened: Option<LargeSegment>,
+    /// The unsorted records that stay.
+    unsorted: Option<UnsortedRest>,
+    /// The same if the log's candidate goes, and that has unsorted records.
+    unsorted_after_candidate: Option<UnsortedRest>,
+    /// The new log start, if unsorted records will be deleted.
+    pub(super) unsorted_start: Option<Offset>,
+    /// The length of the records that stay.
+    pub(super) bytes: u64,
+}
+
+impl ExpendableLog {
+    /// Leaves out the active segment and the unsorted records, if they have less than `spared_bytes` together.
+    pub(super) fn of(log: Arc<LocalLog>, spared_bytes: u64) -> Self {
+        let (mut segments, unsorted, tail_bytes) = log
+            .view(|view| (view.segments.clone(), UnsortedRest::of(log.id(), view), view.tail_bytes as u64));
+        let bytes_of = |rest: Option<UnsortedRest>| rest.map_or(0, |rest| rest.unsorted.bytes);
+        let is_spared = segments.last().map_or(0, |active| active.len()) + bytes_of(unsorted) < spared_bytes;
+        let (unsorted, closed) = (unsorted.filter(|_| !is_spared), segments.len().saturating_sub(1));
+        segments.pop_if(|active| is_spared || active.len() == 0);
+        let bytes = segments.iter().map(|it| disk_bytes(it)).sum::<u64>() + bytes_of(unsorted) + tail_bytes;
+        let (chosen, shortened, unsorted_after_candidate, unsorted_start) = Default::default();
+        Self {
+            log,
+            segments,
+            closed,
+            chosen,
+            shortened,
+            unsorted,
+            unsorted_after_candidate,
+            unsorted_start,
+            bytes,
+        }
+    }
+
+    /// The newest of the segments that will be deleted.
+    pub(super) fn last_chosen(&self) -> Option<&Arc<Segment>> {
+        self.segments[..self.chosen].last()
+    }
+}
+
+/// Orders the segments of all logs by their age.
+pub(super) struct Oldest<'a> {
+    pub(super) readers: &'a Readers,
+    pub(super) files: &'a SegmentFiles,
+    pub(super) now: TimestampMs,
+    pub(super) sizes: SegmentSizes,
+    /// The space for the copy of a segment's end.
+    pub(super) copy_bytes: u64,
+    /// The unsorted records of this many sealed files go together.
+    pub(super) files_at_once: u64,
+}
+
+/// The next segments or unsorted records of a log. The greatest candidate goes first: the oldest, or else that of the largest log.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct Candidate {
+    time: Reverse<TimestampMs>,
+    log_bytes: u64,
+    /// The index of the log.
+    log: usize,
+    /// The index after that of the last segment.
+    end: usize,
+}
+
+impl Oldest<'_> {
+    /// Chooses the oldest segments, as long as `accept` agrees. It gets the bytes that go together.
+    pub(super) fn choose(&self, logs: &mut [ExpendableLog], mut accept: impl FnMut(u64) -> bool) {
+        let mut candidates = BinaryHeap::new();
+        for (number, log) in logs.iter_mut().enumerate() {
+            candidates.extend(self.next_of(number, log));
+        }
+        while let Some(Candidate { log: number, end, .. }) = candidates.pop() {
+            let log = &mut logs[number];
+            let rest = log.unsorted_after_candidate.take();
+            let kept = if rest.is_none() { self.kept_bytes(log, end - 1) } else { None };
+            let bytes = log.segments[log.chosen..end].iter().map(|it| disk_bytes(it)).sum::<u64>()
+                + log.unsorted.zip(rest).map_or(0, |(all, rest)| all.unsorted.bytes - rest.unsorted.bytes)
+                - kept.unwrap_or(0);
+            // If the rest of a shortened segment is the oldest, the next check continues with it.
+            if log.shortened.is_some() || !accept(bytes) {
+                return;
+            }
+            (log.unsorted, log.unsorted_start) = (rest.or(log.unsorted), rest.map(|rest| rest.start));
+            log.shortened = kept.map(|kept_bytes| LargeSegment {
+                log: log.log.clone(),
+                segment: log.segments[end - 1].clone(),
+                kept_bytes,
+            });
+            (log.chosen, log.bytes) = (end - usize::from(kept.is_some()), log.bytes.saturating_sub(bytes));
+            candidates.extend(self.next_of(number, log));
+        }
+    }
+
+    /// Whether an open transaction keeps the first segment of a log from being shortened.
+    pub(super) fn waits_for_transaction(&self, log: &ExpendableLog) -> bool {
+        log.closed > 0
+            && self.kept_bytes(log, 0).is_some()
+            && Some(log.log.bounds().last_stable) < log.log.view(|view| view.end_of(&log.segments[0]))
+    }
+
+    /// How much of a segment stays, if it holds most of its log and is much larger than the limit would have made it.
+    /// At most half stays, so all its copies together are no larger than the segment.
+    fn kept_bytes(&self, log: &ExpendableLog, at: usize) -> Option<u64> {
+        let (segment, usual) = (&log.segments[at], u64::from(self.sizes.of_log(log.bytes)));
+        let is_large = segment.len() > LARGE_BYTES.max(2 * usual).max(log.bytes / 2);
+        let can_copy = self.copy_bytes >= COPY_BYTES_MIN && !segment.is_indivisible() && !segment.is_remote();
+        (is_large && can_copy && log.shortened.is_none()).then(|| self.copy_bytes.min(segment.len() / 2))
+    }
+
+    /// A segment of unknown age goes together with the next one, which was written later.
+    fn next_of(&self, number: usize, log: &mut ExpendableLog) -> Option<Candidate> {
+        for at in log.chosen..log.segments.len() {
+            match self.time(log, at) {
+                Ok(time) => {
+                    return Some(Candidate {
+                        time: Reverse(time),
+                        log_bytes: log.bytes,
+                        log: number,
+                        end: at + 1,
+                    });
+                }
+                // Compaction or a deletion has just removed it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(_) => self.readers.suspect(&log.segments[at]),
+            }
+        }
+        let (rest, time) = self.next_unsorted(log)?;
+        log.unsorted_after_candidate = Some(rest);
+        Some(Candidate { time: Reverse(time), log_bytes: log.bytes, log: number, end: log.segments.len() })
+    }
+
+    /// Chooses the batches of the next few sealed files, and returns their time. All logs stop at the same files, so that these become free.
+    fn next_unsorted(&self, log: &ExpendableLog) -> Option<(UnsortedRest, TimestampMs)> {
+        let (mut rest, mut group, mut newest) = (log.unsorted?, None, None);
+        // Batches that cannot be listed stay. If the disk then exceeds its limit, the check reports that.
+        let _ = rest.choose_by_time(&self.files.sealed, self.now, &mut |batch, time| {
+            let goes =
+                *group.get_or_insert(batch.file / self.files_at_once) == batch.file / self.files_at_once;
+            newest = newest.max(goes.then_some(time));
+            goes
+        });
+        // The last ones count like an active segment.
+        Some((
+            rest,
+            if rest.is_empty() { newest?.max(log.log.view(|view| view.appended_at)) } else { newest? },
+        ))
+    }
+
+    fn time(&self, log: &ExpendableLog, at: usize) -> io::Result<TimestampMs> {
+        let segment = &log.segments[at];
+        // Deleted records that wait for the bucket go before any others.
+        if at < log.closed
+            && log.log.view(|view| view.end_of(segment).is_some_and(|end| end <= view.log_start))
+        {
+            return Ok(TimestampMs(i64::MIN));
+        }
+        if self.kept_bytes(log, at).is_some()
+            && let Ok(first) = self.readers.first_time(&log.log, segment)
+            && first <= self.now
+        {
+            return Ok(first);
+        }
+        let mut time = self.readers.segment_time(&log.log, segment)?;
+        // Otherwise one timestamp in the future would cost all other logs their records.
+        if time > self.now {
+            time = self.files.disk().modified(&self.files.path(segment.log(), segment.base(), Part::Log))?;
+        }
+        // Consumers must get the latest records, however old their timestamps are.
+        Ok(if at < log.closed || log.unsorted.is_some() {
+            time
+        } else {
+            time.max(log.log.view(|view| view.appended_at))
+        })
+    }
+}

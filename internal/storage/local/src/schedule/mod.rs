@@ -1,0 +1,9 @@
+//! Decides when background work may use the disk.
+
+mod gate;
+mod signal;
+
+pub(crate) use self::{
+    gate::{Backlog, Gate, Turn},
+    signal::Signal,
+};

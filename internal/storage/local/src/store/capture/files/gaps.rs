@@ -1,0 +1,82 @@
+//! Finds the places of the damaged batches in a segment that is not compacted.
+
+use std::{io, ops::Range, os::fd::BorrowedFd, sync::Arc};
+
+use ottla_records::Offset;
+use ottla_storage::DiskFile;
+use ottla_storage_files::{
+    disk::read_around_bad_blocks,
+    segment::{Fault, Found, Walk},
+};
+
+/// The most gaps of one file. The last one then grows to cover further damage.
+const GAPS_MAX: usize = 64;
+
+/// Bytes that should be the batches with these offsets.
+pub(super) struct Gap {
+    pub(super) bytes: Range<u64>,
+    pub(super) offsets: Range<Offset>,
+}
+
+/// The gaps in the first `len` bytes of a file. A gap is divided where a batch is known to begin, such as at `known`, because
+/// the bucket may lack the batches before that one.
+pub(super) fn find_gaps(
+    file: Arc<dyn DiskFile>,
+    len: u64,
+    offsets: Range<Offset>,
+    known: Option<(u64, Offset)>,
+) -> io::Result<Vec<Gap>> {
+    let (file, mut gaps) = (WithoutBadBlocks(file), Vec::<Gap>::new());
+    let mut add = |from: (u64, Offset), to: (u64, Offset)| {
+        let middle = known
+            .filter(|it| (from.0..=to.0).contains(&it.0) && (from.1..to.1).contains(&it.1))
+            .unwrap_or(from);
+        for (from, to) in [(from, middle), (middle, to)].into_iter().filter(|(from, to)| from.1 < to.1) {
+            match gaps.get_mut(GAPS_MAX - 1) {
+                Some(last) => (last.bytes.end, last.offsets.end) = to,
+                None => gaps.push(Gap { bytes: from.0..to.0, offsets: from.1..to.1 }),
+            }
+        }
+    };
+    let (mut walk, mut from) = (Walk::new(&file, len, Some(offsets.start)), (0, offsets.start));
+    while let Some(found) = walk.next()? {
+        if let Found::Batch { at, header, fault: fault @ (None | Some(Fault::Crc)) } = found
+            && (from.1..offsets.end).contains(&header.base_offset)
+        {
+            add(from, (at, header.base_offset));
+            from = if fault.is_none() {
+                (at + header.length as u64, header.next_offset())
+            } else {
+                (at, header.base_offset)
+            };
+        }
+    }
+    add(from, (len, offsets.end));
+    Ok(gaps)
+}
+
+/// Reads bad blocks as zeros.
+#[derive(Debug)]
+struct WithoutBadBlocks(Arc<dyn DiskFile>);
+
+impl DiskFile for WithoutBadBlocks {
+    fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        read_around_bad_blocks(self.0.as_ref(), buf, at)
+    }
+
+    fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.0.read_at_nowait(buf, at)
+    }
+
+    fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
+        self.0.start_reading(at, len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}

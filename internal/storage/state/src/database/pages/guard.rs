@@ -1,0 +1,215 @@
+//! Seals the pages that a connection writes, and verifies those that it reads. A bad page fails with `SQLITE_IOERR_DATA`.
+//!
+//! A page gets its seal on the way into the journal, and a checkpoint copies it unchanged. SQLite writes other pages into the
+//! database only before the file is in WAL mode, while it is built.
+
+use std::cell::{Cell, OnceCell};
+
+use rusqlite::ffi::{SQLITE_IOERR, SQLITE_IOERR_DATA};
+
+use super::{
+    journal::{self, FRAME, FRAME_HEADER, HEADER},
+    ledger::SharedLedger,
+    seal::{BUILT, PAGE, Seal, has_space_for_seal, promises_seals},
+    vfs::{IoResult, PlainFile},
+};
+
+/// SQLite's shortest page. Shorter reads are for fields of the header, which SQLite reads again with page 1.
+const SHORTEST_PAGE: usize = 512;
+
+pub(crate) struct Guard {
+    pub(super) database: PlainFile,
+    has_seals: Cell<bool>,
+    /// The seal of page 1 when it was last read.
+    pub(super) head: Cell<Seal>,
+    /// Only the connections of the writing process have one.
+    ledger: OnceCell<SharedLedger>,
+    /// The connection's snapshot includes at least this commit.
+    snapshot: Cell<u64>,
+    /// The lowest commit number for page 1 of a file that is built.
+    first_commit: Cell<u64>,
+    is_in_checkpoint: Cell<bool>,
+    /// The header of a frame that was just written, and the position of its page.
+    frame: Cell<Option<([u8; FRAME_HEADER], u64)>>,
+}
+
+impl Guard {
+    pub(super) fn new(database: PlainFile) -> Self {
+        Self {
+            has_seals: Cell::new(database.len() == Ok(0)),
+            database,
+            head: Cell::default(),
+            ledger: OnceCell::new(),
+            snapshot: Cell::new(0),
+            first_commit: Cell::new(BUILT),
+            is_in_checkpoint: Cell::new(false),
+            frame: Cell::new(None),
+        }
+    }
+
+    /// Lets the connection recognise outdated pages, report damage, and write to the journal.
+    pub(crate) fn use_ledger(&self, ledger: &SharedLedger) {
+        self.ledger.get_or_init(|| ledger.clone());
+    }
+
+    /// Makes a file that is built continue the commit numbers of another one.
+    pub(crate) fn count_from(&self, commit: u64) {
+        self.first_commit.set(commit.max(BUILT));
+    }
+
+    /// Prepares an empty file for the pages of an older format.
+    pub(crate) fn omit_seals(&self) {
+        self.has_seals.set(false);
+    }
+
+    pub(super) fn has_seals(&self) -> bool {
+        self.has_seals.get()
+    }
+
+    pub(super) fn set_in_checkpoint(&self, is_in_checkpoint: bool) {
+        self.is_in_checkpoint.set(is_in_checkpoint);
+    }
+
+    pub(super) fn begin_snapshot(&self) {
+        self.snapshot.set(self.ledger.get().map_or(0, |ledger| ledger.lock().commits()));
+    }
+
+    /// The seal of a page in the database file. `None` if the page is damaged or cannot be read.
+    pub(super) fn stored_seal(&self, number: u32) -> Option<Seal> {
+        let mut page = [0; PAGE];
+        self.database.read(&mut page, position_of(number)).ok().and_then(|()| Seal::of(&page, number))
+    }
+
+    pub(super) fn read_database(&self, buf: &mut [u8], at: u64) -> IoResult<()> {
+        let read = self.database.read(buf, at);
+        if at == 0 {
+            self.note_header(buf);
+        }
+        if !self.has_seals() || buf.len() < SHORTEST_PAGE {
+            return read;
+        }
+        let number = number_at(at);
+        self.accept(read.ok().and_then(|()| Seal::of(buf, number)), number, false)
+    }
+
+    pub(super) fn read_journal(&self, file: &PlainFile, buf: &mut [u8], at: u64) -> IoResult<()> {
+        // A checkpoint also copies a damaged page. Otherwise the journal would grow for ever.
+        if buf.len() != PAGE || self.is_in_checkpoint.get() {
+            return file.read(buf, at);
+        }
+        let mut frame = [0; FRAME];
+        let read = file.read(&mut frame, at.saturating_sub(FRAME_HEADER as u64));
+        buf.copy_from_slice(&frame[FRAME_HEADER..]);
+        let number = journal::number(&frame, 0);
+        if number == 1 {
+            self.note_header(buf);
+        }
+        if !self.has_seals() {
+            return read;
+        }
+        self.accept(read.ok().and_then(|()| Seal::of(buf, number)), number, true)
+    }
+
+    /// A journal without a valid header and frames counts as empty. SQLite ignores it anyway, but a read-only connection
+    /// would wait ten seconds for the header to change, and then fail.
+    pub(super) fn journal_len(file: &PlainFile) -> IoResult<u64> {
+        let (len, mut header) = (file.len()?, [0; HEADER]);
+        if len > HEADER as u64 {
+            file.read(&mut header, 0)?;
+        }
+        Ok(if journal::is_header(&header) { len } else { 0 })
+    }
+
+    pub(super) fn write_database(&self, bytes: &[u8], at: u64) -> IoResult<()> {
+        if at == 0 {
+            self.note_header(bytes);
+        }
+        if !self.has_seals() {
+            return self.database.write(bytes, at);
+        }
+        let (page, number) = (bytes.try_into().map_err(|_| SQLITE_IOERR)?, number_at(at));
+        if !self.is_in_checkpoint.get() {
+            let commit =
+                if number == 1 { Seal::unverified(page).commit.max(self.first_commit.get()) } else { BUILT };
+            return self.database.write(&Seal { commit, sum: 0 }.put_on(page, number), at);
+        }
+        self.database.write(page, at)?;
+        if let Some(ledger) = self.ledger.get() {
+            let is_bad = Seal::of(page, number).is_none();
+            ledger.lock().damage.set_page(number, is_bad);
+        }
+        Ok(())
+    }
+
+    /// SQLite appends a frame with two writes: its header, and then its page. Before the commit, it may write either one again.
+    pub(super) fn write_journal(&self, file: &PlainFile, bytes: &[u8], at: u64) -> IoResult<()> {
+        if !self.has_seals() {
+            return file.write(bytes, at);
+        }
+        let ledger = self.ledger.get().ok_or(SQLITE_IOERR)?;
+        if at == 0 {
+            ledger.lock().restart_journal();
+            return file.write(bytes, at);
+        }
+        if let Ok(header) = bytes.try_into() {
+            self.frame.set(Some((header, at + FRAME_HEADER as u64)));
+            return file.write(bytes, at);
+        }
+        let page = <&[u8; PAGE]>::try_from(bytes)
+            .ok()
+            .filter(|page| has_space_for_seal(page))
+            .ok_or(SQLITE_IOERR)?;
+        let sealed = match self.frame.take() {
+            Some((header, page_at)) if page_at == at => {
+                let number = journal::number(&header, 0);
+                self.complete_ledger(ledger, number);
+                ledger.lock().append_frame(at, number, journal::size_at_commit(&header)).zip(Some(number))
+            }
+            _ => ledger.lock().rewrite_frame(at),
+        };
+        let (seal, number) = sealed.ok_or(SQLITE_IOERR)?;
+        file.write(&seal.put_on(page, number), at)
+    }
+
+    /// The start does not read all pages of a large file, but the sum needs the commit number that a write replaces.
+    fn complete_ledger(&self, ledger: &SharedLedger, number: u32) {
+        if ledger.lock().is_unknown(number) {
+            // SQLite overwrites a free page without reading it. If damage has changed its number, the sum shows that later.
+            let mut page = [0; PAGE];
+            let _ = self.database.read(&mut page, position_of(number));
+            ledger.lock().learn(number, Seal::unverified(&page).commit);
+        }
+    }
+
+    /// No later header turns the verification off again.
+    fn note_header(&self, header: &[u8]) {
+        self.has_seals.set(self.has_seals() || promises_seals(header));
+    }
+
+    fn accept(&self, mut seal: Option<Seal>, number: u32, is_in_journal: bool) -> IoResult<()> {
+        if let Some(mut ledger) = self.ledger.get().map(|ledger| ledger.lock()) {
+            seal = seal.filter(|seal| {
+                let is_from_earlier_journal = is_in_journal && seal.commit <= ledger.copied();
+                !is_from_earlier_journal && !ledger.is_outdated(number, seal.commit, self.snapshot.get())
+            });
+            match seal {
+                None if is_in_journal => ledger.damage.set_journal(true),
+                None => ledger.damage.set_page(number, true),
+                Some(_) => {}
+            }
+        }
+        let seal = seal.ok_or(SQLITE_IOERR_DATA)?;
+        if number == 1 {
+            self.head.set(seal);
+        }
+        Ok(())
+    }
+}
+
+fn number_at(position: u64) -> u32 {
+    (position / PAGE as u64 + 1) as u32
+}
+
+pub(super) fn position_of(number: u32) -> u64 {
+    u64::from(number.saturating_sub(1)) * PAGE as u64
+}

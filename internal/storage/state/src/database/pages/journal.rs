@@ -1,0 +1,91 @@
+//! Reads SQLite's journal, the -wal file. It has a header, and then frames with one page each.
+
+use std::io;
+
+use ottla_lean::SortedMap;
+
+use super::seal::{PAGE, Seal, checksum};
+
+/// Length of the file's header in bytes.
+pub const HEADER: usize = 32;
+/// Length of the header before each page, in bytes.
+pub const FRAME_HEADER: usize = 24;
+pub const FRAME: usize = FRAME_HEADER + PAGE;
+/// The magic number of a journal whose checksums are little-endian.
+const MAGIC: u32 = 0x377f_0682;
+/// How many frames are read at a time.
+const STEP: usize = 30;
+
+const _: () =
+    assert!(cfg!(target_endian = "little"), "SQLite computes checksums in the machine's byte order");
+
+/// Fills a buffer from a position of a file. Returns fewer bytes only at the end of the file.
+pub(crate) type ReadAt<'a> = &'a dyn Fn(&mut [u8], u64) -> io::Result<usize>;
+
+/// The complete commits of a journal, up to its first invalid frame.
+#[derive(Default)]
+pub(crate) struct Journal {
+    /// The last frame of each page.
+    pub(crate) frames: SortedMap<u32, Frame>,
+    /// The number of the first commit.
+    pub(super) first_commit: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Frame {
+    /// The position of the page in the journal.
+    pub(crate) at: u64,
+    pub(crate) seal: Option<Seal>,
+}
+
+impl Journal {
+    /// Reads the commits up to the number `last`.
+    pub(crate) fn read(file: ReadAt<'_>, last: u64) -> io::Result<Self> {
+        let (mut journal, mut header) = (Self::default(), [0; HEADER]);
+        if file(&mut header, 0)? < HEADER || !is_header(&header) {
+            return Ok(journal);
+        }
+        let mut sums = [number(&header, 24), number(&header, 28)];
+        let (mut buf, mut at, mut uncommitted) = (vec![0; STEP * FRAME], HEADER as u64, Vec::new());
+        loop {
+            let len = file(&mut buf, at)?;
+            for frame in buf[..len].as_chunks::<FRAME>().0 {
+                let (page, bytes) = (number(frame, 0), &frame[FRAME_HEADER..]);
+                sums = checksum(checksum(sums, &frame[..8]), bytes);
+                let has_salt = frame[8..16] == header[16..24];
+                let is_valid = page > 0 && has_salt && sums == [number(frame, 16), number(frame, 20)];
+                let seal = Seal::of(bytes, page);
+                if !is_valid || seal.is_some_and(|seal| seal.commit > last) {
+                    return Ok(journal);
+                }
+                uncommitted.push((page, Frame { at: at + FRAME_HEADER as u64, seal }));
+                if size_at_commit(frame).is_some() {
+                    journal.frames.extend(uncommitted.drain(..));
+                    journal.first_commit = journal.first_commit.or(seal.map(|seal| seal.commit));
+                }
+                at += FRAME as u64;
+            }
+            if len < buf.len() {
+                return Ok(journal);
+            }
+        }
+    }
+
+    pub(crate) fn last_commit(&self) -> Option<u64> {
+        Some(self.frames.get(&1)?.seal?.commit)
+    }
+}
+
+pub(super) fn is_header(header: &[u8; HEADER]) -> bool {
+    number(header, 0) == MAGIC && checksum([0; 2], &header[..24]) == [number(header, 24), number(header, 28)]
+}
+
+/// The number of pages in the database. Only the last frame of a commit has it.
+pub(super) fn size_at_commit(frame: &[u8]) -> Option<u32> {
+    Some(number(frame, 4)).filter(|pages| *pages > 0)
+}
+
+/// The number at a position of one of SQLite's headers.
+pub fn number(header: &[u8], at: usize) -> u32 {
+    u32::from_be_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
+}
