@@ -37,7 +37,6 @@ mod log;
 mod maintenance;
 mod options;
 mod recovery;
-mod remote_access;
 mod schedule;
 mod segment;
 mod space;

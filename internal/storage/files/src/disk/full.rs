@@ -1,9 +1,6 @@
 //! Recognises a full disk.
 
-use std::{
-    io,
-    path::{self, Path},
-};
+use std::{io, path::Path};
 
 use ottla_storage::Disk;
 

@@ -12,7 +12,7 @@ pub enum RemoteError {
     /// An object is damaged or missing.
     #[error("{0}")]
     Damaged(String),
-    /// The calling thread must not wait for the bucket.
+    /// This handle has no permission to wait for the bucket.
     #[error("the file is only in the bucket")]
     NotLocal,
 }

@@ -1,13 +1,6 @@
 //! Reads a file from the disk itself. The page cache would hide damage, and would lose pages that consumers need.
 
-use std::{
-    fmt,
-    io::{self, ErrorKind},
-    ops::Range,
-    os::fd::BorrowedFd,
-    path::Path,
-    sync::Arc,
-};
+use std::{fmt, io, ops::Range, path::Path, sync::Arc};
 
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use parking_lot::Mutex;
@@ -61,20 +54,8 @@ impl DiskFile for UncachedFile {
         Ok(done)
     }
 
-    fn read_at_nowait(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
-        Err(ErrorKind::WouldBlock.into())
-    }
-
-    fn start_reading(&self, _: u64, _: u64) -> io::Result<()> {
-        Ok(())
-    }
-
     fn len(&self) -> io::Result<u64> {
         self.file.len()
-    }
-
-    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use ottla_lean::LeanSort;
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
+use ottla_storage::{Access, Disk, DiskFile, FileKind, IoPermission, SyncError};
 use ottla_storage_files::{disk::unless_missing, segment::parse_dir_name};
 use ottla_storage_state::catalog::{CatalogFile, FileId, FileName};
 use parking_lot::Mutex;
@@ -28,21 +28,24 @@ pub fn disk_without_bucket(disk: Arc<dyn Disk>, dir: &Path, remote: Vec<CatalogF
     Arc::new(disk)
 }
 
+type FilesByName = HashMap<FileName, Arc<RemoteFile>>;
+
+#[derive(Clone)]
 pub(super) struct RemoteDisk {
     pub(super) local: Arc<dyn Disk>,
     pub(super) root: PathBuf,
-    files: Mutex<HashMap<Folder, HashMap<FileName, Arc<RemoteFile>>>>,
+    files: Arc<Mutex<HashMap<Folder, FilesByName>>>,
     /// Removed files that the catalog still has as remote. After a crash, recovery removes them again.
-    pub(super) removed: Mutex<Vec<FileId>>,
+    pub(super) removed: Arc<Mutex<Vec<FileId>>>,
 }
 
 impl RemoteDisk {
     pub(super) fn new(local: Arc<dyn Disk>, root: &Path) -> Self {
-        Self { local, root: root.into(), files: Mutex::default(), removed: Mutex::default() }
+        Self { local, root: root.into(), files: Arc::default(), removed: Arc::default() }
     }
 
-    pub(super) fn add(&self, file: RemoteFile) {
-        self.files.lock().entry(file.row.name.log()).or_default().insert(file.row.name, Arc::new(file));
+    pub(super) fn add(&self, file: Arc<RemoteFile>) {
+        self.files.lock().entry(file.row.name.log()).or_default().insert(file.row.name, file);
     }
 
     pub(super) fn get(&self, name: FileName) -> Option<Arc<RemoteFile>> {
@@ -127,6 +130,10 @@ impl Disk for RemoteDisk {
         let file = local()?;
         self.remove_at(path);
         Ok(file)
+    }
+
+    fn with_permission(&self, permission: IoPermission) -> Option<Arc<dyn Disk>> {
+        Some(Arc::new(Self { local: self.local.with_permission(permission)?, ..self.clone() }))
     }
 
     fn writes_direct(&self) -> bool {

@@ -1,4 +1,4 @@
-//! A remote file as consumers read it.
+//! A remote file. An ordinary handle refuses to wait for the bucket, so an outage cannot hold up local reads, flushing or retention.
 //!
 //! In a segment, the damaged blocks of an object read as zeros, like bad blocks of a disk. So readers refuse only the batches there,
 //! and name the next readable offset. Nothing stores these zeros, because only the threads for consumers may read.
@@ -6,15 +6,14 @@
 use std::{
     fmt,
     io::{self, IoSlice},
-    os::fd::BorrowedFd,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use ottla_storage::{
-    Clock, DiskFile, SyncError,
+    Clock, DiskFile, IoPermission, SyncError,
     conditions::{Case, Cause, Conditions},
 };
 use ottla_storage_files::{
@@ -25,7 +24,6 @@ use ottla_storage_state::catalog::{CatalogFile, FileName};
 use parking_lot::Mutex;
 
 use super::{cache::ExtentCache, outages::Outages};
-use crate::remote_access;
 
 /// The state that all remote files of a broker share.
 pub(super) struct RemoteReads {
@@ -36,6 +34,7 @@ pub(super) struct RemoteReads {
 }
 
 pub(super) struct RemoteFile {
+    this: Weak<Self>,
     pub(super) row: CatalogFile,
     /// `None` in a tool.
     reads: Option<Arc<RemoteReads>>,
@@ -45,15 +44,17 @@ pub(super) struct RemoteFile {
 }
 
 impl RemoteFile {
-    pub(super) fn new(row: CatalogFile, reads: Option<Arc<RemoteReads>>) -> Self {
-        Self { row, reads, failures: Mutex::default(), is_removed: AtomicBool::new(false) }
+    pub(super) fn new(row: CatalogFile, reads: Option<Arc<RemoteReads>>) -> Arc<Self> {
+        let (failures, is_removed) = Default::default();
+        Arc::new_cyclic(|this| Self { this: this.clone(), row, reads, failures, is_removed })
     }
 
     pub(super) fn set_removed(&self) {
         self.is_removed.store(true, Ordering::Relaxed);
     }
 
-    fn read_from_bucket(&self, reads: &RemoteReads, buf: &mut [u8], start: u64) -> Result<(), RemoteError> {
+    fn read_from_bucket(&self, buf: &mut [u8], start: u64, is_strict: bool) -> Result<(), RemoteError> {
+        let reads = self.reads.as_ref().ok_or(RemoteError::NotLocal)?;
         let (mut at, end) = (start, start + buf.len() as u64);
         while at < end {
             reads
@@ -66,7 +67,6 @@ impl RemoteFile {
             match answer {
                 Ok(bytes) => {
                     part.copy_from_slice(&bytes);
-                    remote_access::add_verified(bytes.len());
                     for (cause, _) in
                         self.failures.lock().extract_if(.., |(_, failed)| (at..until).contains(failed))
                     {
@@ -75,7 +75,7 @@ impl RemoteFile {
                 }
                 Err(error @ RemoteError::Damaged(_)) => {
                     self.raise(reads, &REMOTE_UNREADABLE, at, &error);
-                    if !matches!(self.row.name, FileName::Segment(..)) {
+                    if is_strict || !matches!(self.row.name, FileName::Segment(..)) {
                         return Err(error);
                     }
                     part.fill(0);
@@ -101,31 +101,53 @@ impl RemoteFile {
     }
 }
 
-impl DiskFile for RemoteFile {
+/// A handle that waits for the bucket.
+#[derive(Debug)]
+struct WaitingFile {
+    file: Arc<RemoteFile>,
+    is_strict: bool,
+}
+
+impl DiskFile for WaitingFile {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        if let Some(content) = &self.row.content {
-            return io::Read::read(&mut content.get(at as usize..).unwrap_or_default(), buf);
-        }
-        remote_access::require()?;
-        let reads = self.reads.as_ref().ok_or(RemoteError::NotLocal)?;
-        let len = self.row.len.saturating_sub(at).min(buf.len() as u64) as usize;
-        self.read_from_bucket(reads, &mut buf[..len], at)?;
+        let len = self.file.row.len.saturating_sub(at).min(buf.len() as u64) as usize;
+        self.file.read_from_bucket(&mut buf[..len], at, self.is_strict)?;
         Ok(len)
     }
 
-    fn read_at_nowait(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
-        Err(io::ErrorKind::WouldBlock.into())
+    fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
+        let RemoteFile { row, reads, .. } = &*self.file;
+        let RemoteReads { cache, outages, .. } = reads.as_deref().ok_or(RemoteError::NotLocal)?;
+        if outages.check(row.id, at).is_ok() {
+            // One consumer must leave memory for others.
+            cache.read_ahead(row.id, at..row.len.min(at + len.min(4 * cache.extent_max())));
+        }
+        Ok(())
     }
 
-    fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
-        remote_access::require()?;
-        let RemoteReads { cache, outages, .. } = self.reads.as_deref().ok_or(RemoteError::NotLocal)?;
-        if outages.check(self.row.id, at).is_err() {
-            return Ok(());
-        }
-        // One consumer must leave memory for others.
-        cache.read_ahead(self.row.id, at..self.row.len.min(at + len.min(4 * cache.extent_max())));
-        Ok(())
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn with_permission(&self, permission: IoPermission) -> Option<Arc<dyn DiskFile>> {
+        self.file.with_permission(permission)
+    }
+}
+
+impl DiskFile for RemoteFile {
+    fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        let content = self.row.content.as_ref().ok_or(RemoteError::NotLocal)?;
+        io::Read::read(&mut content.get(at as usize..).unwrap_or_default(), buf)
+    }
+
+    fn start_reading(&self, _: u64, _: u64) -> io::Result<()> {
+        Err(RemoteError::NotLocal.into())
+    }
+
+    fn with_permission(&self, permission: IoPermission) -> Option<Arc<dyn DiskFile>> {
+        let is_strict = permission == IoPermission::ReadBucketStrictly;
+        let waits = (is_strict || permission == IoPermission::ReadBucket) && self.row.content.is_none();
+        Some(Arc::new(WaitingFile { file: self.this.upgrade().filter(|_| waits)?, is_strict }))
     }
 
     fn write_all_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
@@ -152,10 +174,6 @@ impl DiskFile for RemoteFile {
     /// Recovery cuts off the entries of a `.txnindex` that no reader needs. They may as well stay.
     fn set_len(&self, _: u64) -> io::Result<()> {
         Ok(())
-    }
-
-    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }
 

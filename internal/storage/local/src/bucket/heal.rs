@@ -194,7 +194,7 @@ impl RemoteFiles {
         let Some(row) = self.catalog.file(FileName::Segment(log, base, Part::Cleaned))? else {
             return Ok(local.is_none());
         };
-        let copied = Cleaned::read_from(&RemoteFile::new(row, None))?;
+        let copied = Cleaned::read_from(&*RemoteFile::new(row, None))?;
         Ok(copied.is_some_and(|it| Some(&it) == local && it.seal.is_none_or(|seal| seal.len == batches.len)))
     }
 

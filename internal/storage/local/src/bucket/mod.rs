@@ -33,7 +33,7 @@ use std::{
 };
 
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Capabilities, Clock, Disk, DiskFile, conditions::Conditions};
+use ottla_storage::{Capabilities, Clock, Disk, DiskFile, IoPermission, conditions::Conditions};
 pub use ottla_storage_files::disk::RemoteError;
 use ottla_storage_files::{disk::PIECE, segment::Part};
 use ottla_storage_state::catalog::{Catalog, CatalogFile, FileName};
@@ -148,9 +148,9 @@ impl RemoteFiles {
         segment.set_remote(Part::ALL.into_iter().any(|part| self.contains(name(part))));
     }
 
-    /// Opens the bucket's copy of any file.
+    /// Opens the bucket's copy of any file. Its reads wait for the bucket.
     pub(crate) fn open_copy(&self, row: CatalogFile) -> Arc<dyn DiskFile> {
-        Arc::new(RemoteFile::new(row, Some(self.reads.clone())))
+        <dyn DiskFile>::permit(RemoteFile::new(row, Some(self.reads.clone())), Some(IoPermission::ReadBucket))
     }
 
     fn path(&self, name: FileName) -> PathBuf {

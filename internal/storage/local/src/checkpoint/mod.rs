@@ -35,7 +35,7 @@ use std::{
 };
 
 use ottla_storage::{
-    Clock,
+    Clock, IoPermission,
     conditions::{Case, Conditions},
 };
 use ottla_storage_files::{causes::DISK_UNRELIABLE, data_dir::ClockFile, disk::is_full, faults::Faults};
@@ -50,7 +50,6 @@ use crate::{
     maintenance::ScrubState,
     schedule::Backlog,
     segment::SegmentFiles,
-    space::with_sorting_reserve,
     wal::{Pressure, Ring},
     work_queues::{FlushQueue, Removals, RetentionSchedule},
 };
@@ -138,7 +137,7 @@ impl Keeper {
         let lacks_file = self.is_full_with_sealed_files()
             && self.ring.pressure().disk_full
             && !self.files.gate.is_saturated();
-        with_sorting_reserve(lacks_file, || self.ring.grow())?;
+        self.ring.grow(lacks_file.then_some(IoPermission::UseSortingReserve))?;
         let removed = self.removals.take_gone();
         let pressure = self.ring.pressure();
         if !removed.is_empty() {
@@ -257,7 +256,7 @@ impl Keeper {
     /// must be in segments, or postponed.
     fn checkpoint(&mut self, sequence: u64, now: Duration) -> io::Result<()> {
         let was_release_due = self.files.sealed.is_release_due.swap(false, Ordering::AcqRel);
-        let is_disk_full = self.is_full_with_sealed_files();
+        let permission = self.is_full_with_sealed_files().then_some(IoPermission::UseSortingReserve);
         // Syncing many files takes long, and the WAL thread needs new files meanwhile.
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
         // The ring grows until the checkpoint is complete, and its zeros cost more than these small writes.
@@ -265,13 +264,13 @@ impl Keeper {
         let written = thread::scope(|scope| {
             let growing = thread::Builder::new().name("keeper".into()).spawn_scoped(scope, || {
                 while !is_done.load(Ordering::Acquire) && !ring.is_stopped() {
-                    ring.grow()?;
+                    ring.grow(None)?;
                     ring.wait(GROWTH_TICK);
                 }
                 Ok(())
             });
             let written = catch_unwind(AssertUnwindSafe(|| {
-                with_sorting_reserve(is_disk_full, || self.checkpoint_writer.seal_before(sequence))?;
+                self.checkpoint_writer.seal_before(sequence, permission)?;
                 self.checkpoint_writer.write(sequence, false, &backlog)
             }));
             is_done.store(true, Ordering::Release);

@@ -3,7 +3,7 @@
 use std::io;
 
 use ottla_lean::{LeanSort, SortedMap};
-use ottla_storage::Log;
+use ottla_storage::{IoPermission, Log};
 use ottla_storage_files::sealed::{SealedBatch, SealedFile};
 
 use super::checkpoint_writer::CheckpointWriter;
@@ -11,7 +11,7 @@ use crate::log::LocalLog;
 
 impl CheckpointWriter {
     /// Moves all entries of the tails that lie in the files before `sequence` into a new directory.
-    pub(super) fn seal_before(&self, sequence: u64) -> io::Result<()> {
+    pub(super) fn seal_before(&self, sequence: u64, permission: Option<IoPermission>) -> io::Result<()> {
         if !self.flush_queue.needs_sealing(self.checkpoints.current().replay_from) {
             return Ok(());
         }
@@ -32,7 +32,7 @@ impl CheckpointWriter {
             len,
             directory,
         }));
-        let sealed = &self.files.sealed;
+        let sealed = self.files.sealed.permit(permission);
         let sealing = sealed.sealing.lock();
         sealed.add(&files, &mut logs.iter().flat_map(|log| batches_before(log, sequence)))?;
         for log in &logs {

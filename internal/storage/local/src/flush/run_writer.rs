@@ -5,7 +5,7 @@
 use std::{io, mem, sync::Arc};
 
 use ottla_records::Offset;
-use ottla_storage::{BLOCK, DiskFile, Log, LogSettings};
+use ottla_storage::{BLOCK, DiskFile, IoPermission, Log, LogSettings};
 use ottla_storage_files::{
     disk::RemoteError,
     sealed::Unsorted,
@@ -37,6 +37,13 @@ pub(crate) struct RunWriter {
 }
 
 impl RunWriter {
+    /// Another writer, which may grow segments on a full disk.
+    pub(super) fn with_sorting_reserve(&self) -> Self {
+        let files = Arc::new(self.files.permit(Some(IoPermission::UseSortingReserve)));
+        let writer = SegmentWriter::new(files.clone(), self.writer.padded.clone(), self.writer.direct_min);
+        Self { flush_queue: self.flush_queue.clone(), files, writer, run_bytes: self.run_bytes }
+    }
+
     /// The settings for writing the segments of a log. The limit for the whole disk may lower `segment.bytes`.
     pub(crate) fn settings(&self, log: &LocalLog) -> LogSettings {
         let settings = log.settings();

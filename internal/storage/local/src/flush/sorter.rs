@@ -26,7 +26,7 @@ use crate::{
     options::Sorting,
     schedule::Backlog,
     segment::SegmentFiles,
-    space::{DiskUsage, sorting_reserve_bytes, with_sorting_reserve},
+    space::{DiskUsage, sorting_reserve_bytes},
     wal::Ring,
 };
 
@@ -205,10 +205,10 @@ impl Sorter {
             let backlog = Backlog::of(self.lag, 0..LAG_MAX).max(least);
             let bytes = if self.load_piece(backlog) {
                 PIECE
+            } else if self.policy.sorts_on_full_disk(&self.load) {
+                self.sort_run(&log, &mut writer.with_sorting_reserve(), backlog)?
             } else {
-                with_sorting_reserve(self.policy.sorts_on_full_disk(&self.load), || {
-                    self.sort_run(&log, writer, backlog)
-                })?
+                self.sort_run(&log, writer, backlog)?
             };
             self.lag = self.lag.saturating_sub(bytes as u64);
             self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };

@@ -45,7 +45,7 @@ pub(crate) struct SegmentWriter {
     files: Arc<SegmentFiles>,
     pub(super) padded: Arc<PaddedLogs>,
     /// Outside a turn, only runs of at least this many bytes go past the page cache.
-    direct_min: u64,
+    pub(super) direct_min: u64,
     direct: DirectWriter,
     /// Ranges on their way to the disk: log, segment, position, length. This holds no open files, because
     /// those would keep the space of removed segments occupied.

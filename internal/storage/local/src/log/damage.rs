@@ -11,7 +11,7 @@ use ottla_storage_files::{
 };
 use parking_lot::Mutex;
 
-use crate::{remote_access, schedule::Signal};
+use crate::schedule::Signal;
 
 /// The most entries, and the most segments that wait for the scrubber.
 pub(crate) const ENTRIES_MAX: usize = 1000;
@@ -83,10 +83,6 @@ pub(crate) struct KnownDamage {
 impl KnownDamage {
     /// Records damage that a reader has met. The scrubber then finds out its whole extent.
     pub(crate) fn found(&self, log: LogId, file: DamagedFile, offsets: Range<Offset>, what: &str) {
-        // Damage in the bucket has a condition of its own, and no repair of the disk would help.
-        if remote_access::is_allowed() {
-            return;
-        }
         let range = DamagedRange::new(log, file, offsets, what);
         let (log, base) = range.suspect();
         if add(&mut self.ranges.lock(), range) {

@@ -85,9 +85,7 @@ impl Gate {
 
     /// Whether work with this backlog may run at full speed now.
     pub(crate) fn is_open(&self, backlog: Backlog) -> bool {
-        // A turn must not wait for the bucket.
         backlog == Backlog::URGENT
-            || crate::remote_access::is_allowed()
             || self.is_stopped.load(Relaxed)
             || self.commits.are_heavy()
             || !self.commits.ran_after(self.clock.monotonic().saturating_sub(IDLE_AFTER))

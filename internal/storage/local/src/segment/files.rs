@@ -11,7 +11,7 @@ use std::{
 
 use hashlink::LruCache;
 use ottla_records::{LogId, Offset};
-use ottla_storage::{Access, Disk, DiskFile, FileKind};
+use ottla_storage::{Access, Disk, DiskFile, FileKind, IoPermission};
 use ottla_storage_files::segment::{Part, file_name, is_temporary, parse_name};
 use parking_lot::Mutex;
 
@@ -22,14 +22,16 @@ use crate::{schedule::Gate, wal::SealedFiles};
 ///
 /// All users of a file share one `Arc`. So the thread that removes a file can tell from the `Arc` whether
 /// others still read it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SegmentFiles {
+    /// The disk and all returned files have it.
+    pub(crate) permission: Option<IoPermission>,
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    open: Mutex<OpenFiles>,
+    open: Arc<Mutex<OpenFiles>>,
     /// `.log` files that are also open for writing past the page cache.
-    direct: Mutex<LruCache<(LogId, Offset), Arc<dyn DiskFile>>>,
-    writeback: Writeback,
+    direct: Arc<Mutex<DirectFiles>>,
+    writeback: Arc<Writeback>,
     /// Background work on these files gives way to commits here.
     pub(crate) gate: Arc<Gate>,
     /// The files with the records that are not sorted into segments yet. They share the limit of open files.
@@ -39,6 +41,7 @@ pub struct SegmentFiles {
 /// The most files to keep open for writing past the page cache. Only files with many writes need this.
 const DIRECT_FILES_MAX: usize = 512;
 
+type DirectFiles = LruCache<(LogId, Offset), Arc<dyn DiskFile>>;
 type Key = (LogId, Offset, Part);
 
 /// The cache of open files. Network threads wait for its lock, so no file is opened or closed while the lock
@@ -95,12 +98,19 @@ impl SegmentFiles {
         Self {
             disk,
             root,
-            open: Mutex::new(open),
-            direct: Mutex::new(LruCache::new(direct_max.max(1))),
-            writeback: Writeback::default(),
+            permission: None,
+            open: Arc::new(Mutex::new(open)),
+            direct: Arc::new(Mutex::new(LruCache::new(direct_max.max(1)))),
+            writeback: Arc::default(),
             gate: Arc::default(),
             sealed,
         }
+    }
+
+    /// Another handle to the same files and caches.
+    pub(crate) fn permit(&self, permission: Option<IoPermission>) -> Self {
+        let disk = self.disk.clone().permit(permission);
+        Self { permission, disk, sealed: self.sealed.permit(permission), ..self.clone() }
     }
 
     /// The directory that holds the logs.
@@ -124,19 +134,19 @@ impl SegmentFiles {
             let removals = {
                 let mut open = self.open.lock();
                 if let Some(file) = open.find(&key) {
-                    return Ok(file);
+                    return Ok(file.permit(self.permission));
                 }
                 open.removals
             };
             let file = self.disk.open(&self.path(log, base, part), Access::Write, FileKind::Cached)?;
             let mut open = self.open.lock();
             if let Some(faster) = open.find(&key) {
-                return Ok(faster);
+                return Ok(faster.permit(self.permission));
             }
             if open.removals == removals {
                 let evicted = open.keep(key, file.clone());
                 drop((open, evicted));
-                return Ok(file);
+                return Ok(file.permit(self.permission));
             }
             // A file was removed meanwhile. If it was this one, the next attempt fails to open it.
         }
@@ -173,12 +183,12 @@ impl SegmentFiles {
     /// Opens the `.log` file of a segment for writing past the page cache.
     pub(crate) fn direct(&self, log: LogId, base: Offset) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = self.direct.lock().get(&(log, base)) {
-            return Ok(file.clone());
+            return Ok(file.clone().permit(self.permission));
         }
         let file = self.disk.open(&self.path(log, base, Part::Log), Access::Write, FileKind::Direct)?;
         let evicted = push(&mut self.direct.lock(), (log, base), file.clone());
         drop(evicted);
-        Ok(file)
+        Ok(file.permit(self.permission))
     }
 
     /// Like [`get`](Self::get), but creates the file if it is missing.

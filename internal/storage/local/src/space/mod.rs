@@ -7,7 +7,7 @@ mod watched_disk;
 
 pub(crate) use self::{
     plan::{DiskUsage, EvictionPlan, Levels, URGENT_BYTES_MIN, cleaner_free_min, sorting_reserve_bytes},
-    reserve::{Space, with_sorting_reserve},
+    reserve::Space,
     segment_sizes::SegmentSizes,
     watched_disk::WatchedDisk,
 };

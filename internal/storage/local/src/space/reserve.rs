@@ -13,7 +13,6 @@
 //! A disk without free inodes counts as full too, until several are free again. [`plan`] says what happens earlier.
 
 use std::{
-    cell::Cell,
     fmt, io,
     path::{self, Path, PathBuf},
     sync::{
@@ -51,22 +50,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// If a mapped page fails this often within ten seconds although the disk has space, the cause is another.
 const FAULTS_WITH_SPACE_MAX: u32 = 100;
-
-thread_local! {
-    static MAY_USE_SORTING_RESERVE: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Runs `work`. If `is_allowed`, this thread may meanwhile grow segments and the WAL on a full disk, for [`Purpose::Sorting`].
-pub(crate) fn with_sorting_reserve<T>(is_allowed: bool, work: impl FnOnce() -> T) -> T {
-    MAY_USE_SORTING_RESERVE.set(is_allowed);
-    let done = work();
-    MAY_USE_SORTING_RESERVE.set(false);
-    done
-}
-
-pub(crate) fn may_use_sorting_reserve() -> bool {
-    MAY_USE_SORTING_RESERVE.get()
-}
 
 /// The disk space of a data directory.
 pub(crate) struct Space {

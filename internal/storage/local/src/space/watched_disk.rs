@@ -20,12 +20,11 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    thread::{self, ThreadId},
     time::Duration,
 };
 
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, SyncError};
+use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, IoPermission, SyncError};
 use ottla_storage_files::{
     disk::{PendingWrites, Purpose, is_full},
     file_names::STATE_FILE,
@@ -33,7 +32,7 @@ use ottla_storage_files::{
 use ottla_storage_state::DiskReserve;
 use parking_lot::Mutex;
 
-use super::reserve::{Space, may_use_sorting_reserve};
+use super::reserve::Space;
 
 /// How often writes to the WAL check the location of the data directory at most. That is slow on some shared file systems.
 const LOCATION_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,6 +42,7 @@ const LOCATION_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct WatchedDisk {
     inner: Arc<dyn Disk>,
     watch: Arc<Watch>,
+    may_sort: bool,
 }
 
 struct Watch {
@@ -57,9 +57,7 @@ struct Watch {
     wal: PathBuf,
     /// Length of an ordinary WAL file in bytes.
     wal_file_bytes: u64,
-    /// The thread that runs the start. Until the start is over, it may write what recovery needs. The threads
-    /// that it starts may not, because they write for producers.
-    starter: ThreadId,
+    /// Until this is set, recovery may write what it needs even on a full disk.
     started: AtomicBool,
 }
 
@@ -75,7 +73,7 @@ enum Role {
 }
 
 impl WatchedDisk {
-    /// Wraps `inner`. `root` is the data directory, and the calling thread is the one that recovers it.
+    /// Wraps `inner`. `root` is the data directory.
     pub(crate) fn new(
         inner: Arc<dyn Disk>,
         space: Arc<Space>,
@@ -84,23 +82,27 @@ impl WatchedDisk {
         wal_file_bytes: u64,
     ) -> Self {
         let (logs, wal) = (root.join("logs"), root.join("wal"));
-        let (starter, started) = (thread::current().id(), AtomicBool::new(false));
+        let started = AtomicBool::new(false);
         let state = root.join(STATE_FILE);
         let id = file_id(&state).ok().flatten();
         let (state, place_due) = ((state, id), Mutex::default());
         let pending = Arc::new(PendingWrites::new(clock.clone()));
-        let watch =
-            Watch { pending, space, state, clock, place_due, logs, wal, wal_file_bytes, starter, started };
-        Self { inner, watch: Arc::new(watch) }
+        let watch = Watch { pending, space, state, clock, place_due, logs, wal, wal_file_bytes, started };
+        Self { inner, watch: Arc::new(watch), may_sort: false }
     }
 
     pub(crate) fn pending_writes(&self) -> &Arc<PendingWrites> {
         &self.watch.pending
     }
 
-    /// Reports that the start is complete. From now on, nothing for producers may grow on a full disk.
+    /// Call this after recovery, and before any thread starts. From now on, nothing for producers may grow on a full disk.
     pub(crate) fn started(&self) {
         self.watch.started.store(true, Ordering::SeqCst);
+    }
+
+    fn create<T>(&self, role: Role, create: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        self.watch.check_growth(role.purpose(self.may_sort))?;
+        self.watch.with_space(role.purpose(self.may_sort), create)
     }
 }
 
@@ -139,14 +141,13 @@ impl Watch {
     }
 
     /// Refuses growth of segments and WAL files while the disk is full.
-    fn check_growth(&self, role: Role) -> io::Result<()> {
-        let refused = self.space.is_full() && role.purpose() == Purpose::Growth && !self.is_recovering();
+    fn check_growth(&self, purpose: Purpose) -> io::Result<()> {
+        let refused = self.space.is_full() && purpose == Purpose::Growth && !self.is_recovering();
         if refused { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// Whether the calling thread is recovering the data directory.
     fn is_recovering(&self) -> bool {
-        !self.started.load(Ordering::Relaxed) && thread::current().id() == self.starter
+        !self.started.load(Ordering::Relaxed)
     }
 
     /// Runs an operation that may need space. If it finds none, releases a part of the reserve for this
@@ -176,9 +177,9 @@ fn file_id(path: &Path) -> io::Result<Option<FileId>> {
 }
 
 impl Role {
-    fn purpose(self) -> Purpose {
+    fn purpose(self, may_sort: bool) -> Purpose {
         match self {
-            Self::Segment | Self::Wal if may_use_sorting_reserve() => Purpose::Sorting,
+            Self::Segment | Self::Wal if may_sort => Purpose::Sorting,
             Self::Segment | Self::Wal => Purpose::Growth,
             Self::Other => Purpose::Groups,
         }
@@ -189,13 +190,14 @@ impl Disk for WatchedDisk {
     fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         self.watch.check_location()?;
         let role = self.watch.role(path);
-        if access != Access::CreateNew {
-            let inner = self.inner.open(path, access, kind)?;
-            return Ok(Arc::new(WatchedFile { inner, role, watch: self.watch.clone() }));
-        }
-        self.watch.check_growth(role)?;
-        let inner = self.watch.with_space(role.purpose(), || self.inner.open(path, access, kind))?;
-        Ok(Arc::new(WatchedFile { inner, role, watch: self.watch.clone() }))
+        let open = || self.inner.open(path, access, kind);
+        let inner = if access == Access::CreateNew { self.create(role, open) } else { open() }?;
+        Ok(Arc::new(WatchedFile { inner, role, watch: self.watch.clone(), may_sort: false }))
+    }
+
+    fn with_permission(&self, permission: IoPermission) -> Option<Arc<dyn Disk>> {
+        (permission == IoPermission::UseSortingReserve)
+            .then(|| Arc::new(Self { may_sort: true, ..self.clone() }) as _)
     }
 
     fn writes_direct(&self) -> bool {
@@ -204,9 +206,7 @@ impl Disk for WatchedDisk {
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.watch.check_location()?;
-        let role = self.watch.role(path);
-        self.watch.check_growth(role)?;
-        self.watch.with_space(role.purpose(), || self.inner.create_dir(path))
+        self.create(self.watch.role(path), || self.inner.create_dir(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -256,8 +256,9 @@ impl Disk for WatchedDisk {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct WatchedFile {
+    may_sort: bool,
     inner: Arc<dyn DiskFile>,
     role: Role,
     watch: Arc<Watch>,
@@ -279,7 +280,7 @@ impl DiskFile for WatchedFile {
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
         let _pending = self.watch.pending.begin_write();
         match self.role {
-            Role::Segment => self.watch.check_growth(self.role)?,
+            Role::Segment => self.watch.check_growth(self.role.purpose(self.may_sort))?,
             Role::Wal => self.watch.check_place_if_due()?,
             Role::Other => {}
         }
@@ -289,7 +290,7 @@ impl DiskFile for WatchedFile {
         }
         // A start rewrites the end of the WAL. A copy-on-write file system needs space for that.
         let is_rewrite = self.role == Role::Wal && self.watch.is_recovering();
-        let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose() };
+        let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose(self.may_sort) };
         self.watch.with_space(purpose, || self.inner.write_all_at(bufs, at))
     }
 
@@ -318,6 +319,11 @@ impl DiskFile for WatchedFile {
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         self.inner.as_fd()
+    }
+
+    fn with_permission(&self, permission: IoPermission) -> Option<Arc<dyn DiskFile>> {
+        (permission == IoPermission::UseSortingReserve)
+            .then(|| Arc::new(Self { may_sort: true, ..self.clone() }) as _)
     }
 }
 
@@ -397,24 +403,22 @@ mod tests {
         let (Data { dir, failing, space, .. }, clock) = (data(false), Arc::new(ManualClock::at(0)));
         let disk = WatchedDisk::new(Arc::new(failing), space, clock.clone(), dir.path(), WAL_FILE_BYTES);
         let inner = Arc::new(SlowFile(clock, disk.clone()));
-        WatchedFile { inner, role: Role::Segment, watch: disk.watch }.sync().unwrap();
+        WatchedFile { inner, role: Role::Segment, watch: disk.watch, may_sort: false }.sync().unwrap();
     }
 
-    /// Before the start is over, the keeper and the flusher must not use the space that the start needs.
+    /// The threads that follow recovery must not use the space that the start needs.
     #[test]
     fn on_a_full_disk_only_recovery_writes_before_the_start_is_over() {
         let Data { dir, space, disk, .. } = data(true);
         assert!(space.is_full());
         let create = |name: &str| disk.open(&dir.path().join(name), Access::CreateNew, FileKind::Cached);
         create("logs/recovered").unwrap();
-        thread::scope(|scope| {
-            for name in ["wal/2", "logs/2"] {
-                let refused = scope.spawn(|| create(name).map(drop)).join().unwrap().unwrap_err();
-                assert!(is_full(&refused), "{refused}");
-            }
-            scope.spawn(|| create("checkpoint")).join().unwrap().unwrap();
-        });
         disk.started();
+        for name in ["wal/2", "logs/2"] {
+            let refused = create(name).unwrap_err();
+            assert!(is_full(&refused), "{refused}");
+        }
+        create("checkpoint").unwrap();
         assert!(is_full(&create("logs/3").unwrap_err()));
     }
 

@@ -40,7 +40,7 @@ use crate::{
     options::Options,
     recovery::{KnownLogs, Recovered, recover},
     segment::SegmentFiles,
-    space::DiskUsage,
+    space::{DiskUsage, WatchedDisk},
     wal::{Arena, Piece, Ring, RingLengths, has_several_file_systems},
     work_queues::{Dirty, FlushQueue, RetentionSchedule},
 };
@@ -60,14 +60,13 @@ impl LogStore {
     ) -> Result<Self, OpenError> {
         let conditions = Conditions::new(environment.clock.clone());
         let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
-        Self::open_with(conditions, (time, None), (environment, None), root, known, options, gone)
+        let parts = OuterParts { conditions, time, clock_file: None, remote: None, watched: None };
+        Self::open_with(parts, environment, root, known, options, gone)
     }
 
-    /// Like [`open`](Self::open), with the caller's table of conditions and judge of the time.
-    pub(crate) fn open_with(
-        conditions: Conditions,
-        (time, mut clock_file): (Arc<TimeJudge>, Option<ClockFile>),
-        (environment, remote): (Environment, Option<Arc<RemoteFiles>>),
+    pub(super) fn open_with(
+        OuterParts { conditions, time, mut clock_file, remote, watched }: OuterParts,
+        environment: Environment,
         root: &Path,
         known: &KnownLogs,
         options: &Options,
@@ -116,6 +115,7 @@ impl LogStore {
             Box::new(move || keeper.run()),
             Box::new(move || scrubber.run()),
         ];
+        watched.iter().for_each(WatchedDisk::started);
         store.threads = start.spawn(&store, bodies).map_err(io_error(root))?.into();
         Ok(store)
     }
@@ -143,6 +143,15 @@ impl LogStore {
         *self.logs.lock() = opened;
         Sequencer::new(next, producers, self.inbox.refusals.clone(), self.epoch)
     }
+}
+
+/// The parts that a store shares with the state database and the bucket.
+pub(super) struct OuterParts {
+    pub(super) conditions: Conditions,
+    pub(super) time: Arc<TimeJudge>,
+    pub(super) clock_file: Option<ClockFile>,
+    pub(super) remote: Option<Arc<RemoteFiles>>,
+    pub(super) watched: Option<WatchedDisk>,
 }
 
 type ThreadBody = Box<dyn FnOnce() + Send>;

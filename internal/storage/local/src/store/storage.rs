@@ -51,7 +51,7 @@ use tokio::sync::oneshot;
 
 use super::{
     Environment, LogStore, attached::AttachedBackup, capture::Capture, listing_stores::ListingStores,
-    parent_dirs::sync_parents_during,
+    parent_dirs::sync_parents_during, start::OuterParts,
 };
 use crate::{
     bucket::{RemoteFiles, RemoteOptions},
@@ -213,7 +213,7 @@ impl LocalStorage {
             Box::new(move |log| state.log_is_gone(log))
         };
         let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
-        let clock_file = ClockFile::load(environment.disk.clone(), dir, time.clone());
+        let clock_file = Some(ClockFile::load(environment.disk.clone(), dir, time.clone()));
         let disk = WatchedDisk::new(
             environment.disk,
             space.clone(),
@@ -234,16 +234,9 @@ impl LocalStorage {
         });
         let remote = remote.transpose().map_err(failure)?;
         let options = Options { producer_expiration: Duration::MAX, ..options.clone() };
-        let logs = Arc::new(LogStore::open_with(
-            conditions.clone(),
-            (time, Some(clock_file)),
-            (environment, remote),
-            dir,
-            &known,
-            &options,
-            gone,
-        )?);
-        disk.started();
+        let watched = Some(disk.clone());
+        let parts = OuterParts { conditions: conditions.clone(), time, clock_file, remote, watched };
+        let logs = Arc::new(LogStore::open_with(parts, environment, dir, &known, &options, gone)?);
         space.started().map_err(no_reserve)?;
         logs.use_reserve(space.clone());
         // Recovery has accepted the database, so the list may follow it now.

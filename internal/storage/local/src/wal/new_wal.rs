@@ -152,7 +152,7 @@ impl NewWal {
             return Ok((file.clone(), *at));
         }
         // Otherwise the ring would wait for the keeper of a running store.
-        self.ring.grow()?;
+        self.ring.grow(None)?;
         let file = self.ring.activate(len, self.sequence + 1, self.lsn).map_err(|why| match why {
             NoSpace::Failed(error) => error,
             NoSpace::DiskFull | NoSpace::Later => io::ErrorKind::StorageFull.into(),

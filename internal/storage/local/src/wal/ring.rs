@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, IoPermission, Random};
 use ottla_storage_files::{
     disk::{AlignedBuffer, is_full, system, write_zeros},
     wal::{FILE_LEN, FileHeader, Spare, VERSION, WalFile, path},
@@ -307,11 +307,11 @@ impl Ring {
             return Err(why);
         }
         drop(state);
-        self.create(len)
+        self.create(len, None)
     }
 
     /// Creates a file of zeros and makes it durable.
-    fn create(&self, len: u64) -> Result<Spare, NoSpace> {
+    fn create(&self, len: u64, permission: Option<IoPermission>) -> Result<Spare, NoSpace> {
         let len = len.next_multiple_of(BLOCK as u64);
         let number = {
             let mut state = self.state.lock();
@@ -321,8 +321,9 @@ impl Ring {
         };
         let path = path(&self.dir, number);
         let made = (|| {
-            let file = self.disk.open(&path, Access::CreateNew, FileKind::Durable)?;
-            self.fill(file.as_ref(), len)?;
+            let file =
+                self.disk.clone().permit(permission).open(&path, Access::CreateNew, FileKind::Durable)?;
+            self.fill(&*file.clone().permit(permission), len)?;
             self.disk.sync_dir(&self.dir)?;
             Ok(file)
         })();
@@ -330,11 +331,8 @@ impl Ring {
             Ok(file) => Ok(Spare { file, number, len }),
             Err(error) => {
                 self.state.lock().bytes -= len;
-                let removed = self.disk.remove_file(&path);
-                match (is_full(&error), removed) {
-                    (true, _) => Err(NoSpace::DiskFull),
-                    (false, _) => Err(NoSpace::Failed(error)),
-                }
+                self.remove_file(number);
+                Err(if is_full(&error) { NoSpace::DiskFull } else { NoSpace::Failed(error) })
             }
         }
     }
@@ -374,7 +372,7 @@ impl Ring {
     ///
     /// # Errors
     /// If the disk fails. A full disk is not an error here; the WAL thread is told about it.
-    pub(crate) fn grow(&self) -> io::Result<()> {
+    pub(crate) fn grow(&self, permission: Option<IoPermission>) -> io::Result<()> {
         self.reuse_freed(self.state.lock());
         let is_short = {
             let mut state = self.state.lock();
@@ -389,7 +387,7 @@ impl Ring {
             }
             std::mem::take(&mut state.is_short_due)
         };
-        match self.create(if is_short { SHORT_LEN } else { self.file_len }) {
+        match self.create(if is_short { SHORT_LEN } else { self.file_len }, permission) {
             Ok(spare) => {
                 let mut state = self.state.lock();
                 self.keep(&mut state, spare);

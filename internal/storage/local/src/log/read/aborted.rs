@@ -1,7 +1,4 @@
-//! The transactions of a log, and the search for aborted ones.
-//!
-//! An aborted transaction stays in memory until its marker is in a segment. It then moves into that segment's
-//! `.txnindex`. A checkpoint saves all of this at one moment, and replay continues from there.
+//! Searches the `.txnindex` files of a log for aborted transactions.
 
 use std::{
     io::{self, ErrorKind},
@@ -16,7 +13,10 @@ use ottla_storage_files::{
     segment::{Part, TxnIndex, file_name},
 };
 
-use super::readers::Readers;
+use super::{
+    readers::Readers,
+    retry::{Attempt, AttemptError},
+};
 use crate::{
     log::{LocalLog, damage::DamagedFile},
     segment::TRUST_PERIOD,
@@ -29,7 +29,7 @@ impl Readers {
         log: &LocalLog,
         indexes: &[TxnIndex],
         mut search: AbortedSearch,
-    ) -> Result<AbortedSearch, ReadError> {
+    ) -> Attempt<AbortedSearch, ReadError> {
         let offset = search.range().start;
         for index in indexes {
             // Compaction removes an index together with the aborted records.
@@ -38,7 +38,7 @@ impl Readers {
                 && let Err(error) = self.search_index(log, index, &mut search)
                 && !is_cleaned()
             {
-                return Err(failure(log, index, offset, &error));
+                return Err(AttemptError::from(error).described(|it| failure(self, log, index, offset, &it)));
             }
         }
         Ok(search)
@@ -69,18 +69,19 @@ pub(super) fn damage_of(index: &TxnIndex, error: &io::Error) -> Option<(Range<Of
     Some((index.first..index.last.plus(1), what))
 }
 
-fn failure(log: &LocalLog, index: &TxnIndex, offset: Offset, error: &io::Error) -> ReadError {
+fn failure(
+    readers: &Readers,
+    log: &LocalLog,
+    index: &TxnIndex,
+    offset: Offset,
+    error: &io::Error,
+) -> ReadError {
     let (bounds, name) = (log.bounds(), file_name(index.base, Part::TxnIndex));
     match damage_of(index, error) {
         _ if log.is_deleted() => ReadError::Deleted,
         _ if offset < bounds.log_start => ReadError::OutOfRange { offset, bounds },
         Some((offsets, what)) => {
-            log.readers.damage.found(
-                log.id(),
-                DamagedFile::Segment(index.base, Part::TxnIndex),
-                offsets,
-                &what,
-            );
+            readers.note_damage(log.id(), DamagedFile::Segment(index.base, Part::TxnIndex), offsets, &what);
             let detail = format!("{name} of log {}: {error}; `ottla storage repair` rebuilds it", log.id());
             ReadError::Damaged { offset, detail: detail.into() }
         }

@@ -42,7 +42,7 @@ impl Readers {
         &self,
         log: &LocalLog,
         wanted: TimeQuery,
-    ) -> Result<Option<FoundRecord>, ReadError> {
+    ) -> Attempt<Option<FoundRecord>, ReadError> {
         repeat(log, || {
             let end = log.bounds().high_watermark;
             let (found, boundary) = match wanted {
@@ -60,7 +60,7 @@ impl Readers {
     }
 
     /// See [`Log::segments`]. May wait for the disk.
-    pub(crate) fn segments(&self, log: &LocalLog) -> Result<Vec<(Offset, TimestampMs)>, ReadError> {
+    pub(crate) fn segments(&self, log: &LocalLog) -> Attempt<Vec<(Offset, TimestampMs)>, ReadError> {
         repeat(log, || {
             let (segments, log_start, tail_time) =
                 log.view(|view| (view.segments.clone(), view.log_start, view.tail_time()));
@@ -184,7 +184,7 @@ impl Readers {
                 }
             }
             from = from.max(flushed_end);
-            match find_unflushed(log, from, time) {
+            match find_unflushed(self, log, from, time) {
                 Err(AttemptError::Moved) if !log.is_deleted() => {}
                 found => return found,
             }
@@ -239,7 +239,7 @@ impl Readers {
     /// The greatest timestamp of all records from the log start on.
     fn greatest(&self, log: &LocalLog) -> Attempt<TimestampMs> {
         // The segments come second, so they have all batches that move meanwhile.
-        let mut greatest = greatest_unflushed(log)?;
+        let mut greatest = greatest_unflushed(self, log)?;
         let (from, segments, _) = segments_from(log, Offset::ZERO);
         for segment in &segments {
             let in_segment = if segment.base() < from {
@@ -412,19 +412,20 @@ impl<'a> Search<'a> {
 }
 
 /// Searches again if retention has removed a segment meanwhile.
-fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> Attempt<T>) -> Result<T, ReadError> {
+fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> Attempt<T>) -> Attempt<T, ReadError> {
     retry("the segments were deleted during the search", || {
         if log.is_deleted() {
             return Err(ReadError::Deleted.into());
         }
-        search().map_err(|error| {
-            let AttemptError::Failed(error) = error else { return AttemptError::Moved };
-            let detail = format!("log {}: {error}", log.id()).into();
-            AttemptError::Failed(match error.kind() {
-                ErrorKind::NotFound => return AttemptError::Moved,
-                ErrorKind::InvalidData => ReadError::Damaged { offset: log.bounds().log_start, detail },
-                _ => ReadError::Failed(detail),
-            })
+        search().map_err(|error| match error {
+            AttemptError::Failed(error) if error.kind() == ErrorKind::NotFound => AttemptError::Moved,
+            error => error.described(|error| {
+                let detail = format!("log {}: {error}", log.id()).into();
+                match error.kind() {
+                    ErrorKind::InvalidData => ReadError::Damaged { offset: log.bounds().log_start, detail },
+                    _ => ReadError::Failed(detail),
+                }
+            }),
         })
     })
 }
@@ -440,13 +441,18 @@ fn segments_from(log: &LocalLog, from: Offset) -> (Offset, Vec<Arc<Segment>>, Of
 }
 
 /// Searches the batches that are in no segment.
-fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> Attempt<Option<FoundRecord>> {
+fn find_unflushed(
+    readers: &Readers,
+    log: &LocalLog,
+    from: Offset,
+    time: TimestampMs,
+) -> Attempt<Option<FoundRecord>> {
     let too_old = log.view(|view| view.unsorted.filter(|it| it.time < time && from >= view.flushed_end));
-    for batch in log.unflushed(too_old.map_or(from, |it| it.end.max(from))) {
+    for batch in log.unflushed(readers, too_old.map_or(from, |it| it.end.max(from))) {
         let batch = batch?;
         // A header may promise a timestamp that no record has, or only a deleted one.
         if (batch.max_timestamp >= time || batch.max_timestamp == TimestampMs::NONE)
-            && let Some(found) = find_in_batch(log, &copy_unflushed(log, batch.base)?, from, time)?
+            && let Some(found) = find_in_batch(log, &copy_unflushed(readers, log, batch.base)?, from, time)?
         {
             return Ok(Some(found));
         }
@@ -455,14 +461,15 @@ fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> Attempt<Op
 }
 
 /// The greatest timestamp of the undeleted records that are in no segment. It skips those that move meanwhile.
-fn greatest_unflushed(log: &LocalLog) -> Attempt<TimestampMs> {
+fn greatest_unflushed(readers: &Readers, log: &LocalLog) -> Attempt<TimestampMs> {
     let (mut greatest, end) = (TimestampMs::NONE, log.bounds().high_watermark);
     loop {
         let from = log.view(|view| view.log_start.max(view.flushed_end));
-        let walked = log.unflushed(from).try_for_each(|batch| {
+        let walked = log.unflushed(readers, from).try_for_each(|batch| {
             greatest = greatest.max(match batch? {
                 batch if batch.base >= from => batch.max_timestamp,
-                _ => greatest_in_batch(log, &copy_unflushed(log, from)?, from).map_err(io::Error::from)?,
+                _ => greatest_in_batch(log, &copy_unflushed(readers, log, from)?, from)
+                    .map_err(io::Error::from)?,
             });
             Ok(())
         });
@@ -534,8 +541,8 @@ fn read_at(file: &dyn DiskFile, at: u64, header: &BatchHeader) -> io::Result<Rec
 }
 
 /// A search must not hold the arena while it waits for the workers, because writers hold them while they wait for the arena.
-fn copy_unflushed(log: &LocalLog, offset: Offset) -> Attempt<RecordBatch> {
-    Ok(parse(Bytes::copy_from_slice(&tail::bytes_at(log, offset, 0)?))?)
+fn copy_unflushed(readers: &Readers, log: &LocalLog, offset: Offset) -> Attempt<RecordBatch> {
+    Ok(parse(Bytes::copy_from_slice(&tail::bytes_at(readers, log, offset, 0)?))?)
 }
 
 fn parse(bytes: Bytes) -> io::Result<RecordBatch> {

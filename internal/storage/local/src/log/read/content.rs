@@ -15,7 +15,7 @@ use ottla_storage_files::{
     segment::{BatchList, Part, UNLISTED, crc_matches, may_follow},
 };
 
-use super::{log_file::LogFile, readers::Readers};
+use super::{log_file::LogFile, readers::Readers, retry::AttemptError};
 use crate::{
     log::{LocalLog, damage::DamagedFile, epochs::Epochs},
     segment::Segment,
@@ -54,24 +54,25 @@ impl SegmentError {
 
 impl Readers {
     /// Makes known any damage that a read at `offset` has met. Returns the error for the reader.
-    pub(super) fn failure(&self, segment: &Segment, offset: Offset, error: SegmentError) -> ReadError {
+    pub(super) fn failure(
+        &self,
+        segment: &Segment,
+        offset: Offset,
+        error: SegmentError,
+    ) -> AttemptError<ReadError> {
         let file = format!("segment {:020} of log {}", segment.base().0, segment.log());
         match error {
-            SegmentError::WouldWait => ReadError::Failed("the bytes are not in memory".into()),
+            SegmentError::WouldWait => AttemptError::NeedsBucket,
             SegmentError::Io(error) => {
                 self.suspect(segment);
-                ReadError::Failed(format!("{file}: {error}").into())
+                ReadError::Failed(format!("{file}: {error}").into()).into()
             }
             SegmentError::Damaged { at, what, readable } => {
                 // The name of a replaced segment belongs to an intact one now.
                 if segment.retired_file(Part::Log).is_none() {
                     let offsets = offset..readable.unwrap_or(offset.plus(1));
-                    self.damage.found(
-                        segment.log(),
-                        DamagedFile::Segment(segment.base(), Part::Log),
-                        offsets,
-                        what,
-                    );
+                    let file = DamagedFile::Segment(segment.base(), Part::Log);
+                    self.note_damage(segment.log(), file, offsets, what);
                 }
                 let detail = match readable {
                     Some(readable) => {
@@ -79,7 +80,7 @@ impl Readers {
                     }
                     None => format!("{file}, position {at}: {what}; seek past this segment to continue"),
                 };
-                ReadError::Damaged { offset, detail: detail.into() }
+                ReadError::Damaged { offset, detail: detail.into() }.into()
             }
         }
     }

@@ -52,12 +52,12 @@ impl LocalLog {
                 }
             }
         });
-        if self.is_deleted() { Ok(CopyRead::Gone) } else { read }
+        if self.is_deleted() { Ok(CopyRead::Gone) } else { Ok(read?) }
     }
 
     fn copy_unflushed(&self, offsets: &Range<Offset>) -> Attempt<CopyRead, ReadError> {
         let request = ReadRequest { end: offsets.end, ..ReadRequest::new(offsets.start, PIECE) };
-        match tail::for_consumer(offsets.start, tail::read(self, request)) {
+        match tail::for_consumer(offsets.start, tail::read(&self.readers, self, request)) {
             Err(AttemptError::Failed(ReadError::Damaged { .. })) => {
                 Ok(damaged(offsets, tail::for_consumer(offsets.start, self.after_unflushed(offsets.start))?))
             }
@@ -71,7 +71,7 @@ impl LocalLog {
 
     /// The offset of the next batch after a damaged one.
     fn after_unflushed(&self, offset: Offset) -> Attempt<Offset> {
-        match self.unflushed(offset).next().unwrap_or(Err(AttemptError::Moved)) {
+        match self.unflushed(&self.readers, offset).next().unwrap_or(Err(AttemptError::Moved)) {
             // A rebuilt directory lacks the batches of a damaged record.
             Err(AttemptError::Failed(error)) if error.kind() == ErrorKind::InvalidData => {
                 let unsorted = self.view(|view| view.unsorted).ok_or(error)?;
@@ -100,7 +100,7 @@ impl LocalLog {
             _ => None,
         };
         let failure = self.readers.failure(segment, offsets.start, error);
-        next.map(|next| damaged(offsets, next)).ok_or(failure.into())
+        next.map(|next| damaged(offsets, next)).ok_or(failure)
     }
 
     fn read_verified(&self, segment: &Arc<Segment>, offset: Offset) -> Result<Vec<u8>, SegmentError> {

@@ -22,7 +22,7 @@ use super::{
     content::{SegmentError, check_crc},
     log_file::LogFile,
     readers::{Readers, Request},
-    retry::{AttemptError, retry},
+    retry::{Attempt, AttemptError, retry},
     seek::{FoundBatch, SCAN, Seek},
     tail,
 };
@@ -32,7 +32,6 @@ use crate::{
         epochs::Epochs,
         view::{Location, LogView},
     },
-    remote_access,
     segment::{Segment, rebuild_closed},
 };
 
@@ -127,7 +126,7 @@ impl Readers {
     /// Lets a reader thread do `read`, and returns the result.
     pub(crate) async fn on_reader_thread<T: Send + 'static>(
         &self,
-        read: impl Fn(&Self) -> Result<T, ReadError> + Send + 'static,
+        read: impl Fn(&Self) -> Attempt<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         self.copy_on_reader_thread(read, |_| 0).await
     }
@@ -135,7 +134,7 @@ impl Readers {
     /// The same for a read whose memory nobody has reserved. `copied` gives the size of its result.
     pub(crate) async fn copy_on_reader_thread<T: Send + 'static>(
         &self,
-        read: impl Fn(&Self) -> Result<T, ReadError> + Send + 'static,
+        read: impl Fn(&Self) -> Attempt<T, ReadError> + Send + 'static,
         copied: fn(&T) -> usize,
     ) -> Result<T, ReadError> {
         let (answer, result) = oneshot::channel();
@@ -143,7 +142,10 @@ impl Readers {
         let request = move |readers: &Self, untaken: &Arc<Untaken>| {
             // Skip the read if nobody waits for it any more.
             if answer.as_ref().is_some_and(|answer| !answer.is_closed()) {
-                let Some(result) = remote_access::unless_refused(|| read(readers)) else { return false };
+                let result = match read(readers) {
+                    Err(AttemptError::NeedsBucket) if !readers.may_wait_for_bucket() => return false,
+                    result => result.map_err(ReadError::from),
+                };
                 let bytes = result.as_ref().map_or(0, copied);
                 let _ = answer
                     .take()
@@ -183,7 +185,7 @@ impl Readers {
     }
 
     /// Reads, and waits for the disk if necessary.
-    pub(crate) fn read_blocking(&self, log: &LocalLog, mut request: ReadRequest) -> Result<Read, ReadError> {
+    pub(crate) fn read_blocking(&self, log: &LocalLog, mut request: ReadRequest) -> Attempt<Read, ReadError> {
         let mut read = self.read_once(log, request)?;
         for _ in 0..EMPTY_BATCHES_MAX {
             let Some(next) = after_empty_batch(&read, request) else { break };
@@ -193,17 +195,17 @@ impl Readers {
         Ok(read)
     }
 
-    fn read_once(&self, log: &LocalLog, mut request: ReadRequest) -> Result<Read, ReadError> {
+    fn read_once(&self, log: &LocalLog, mut request: ReadRequest) -> Attempt<Read, ReadError> {
         retry("the segment at this offset is missing", || match self.look_up(log, &mut request)? {
             Lookup::Read(read) => Ok(read),
-            Lookup::Wal => tail::for_consumer(request.offset, tail::read(log, request)),
+            Lookup::Wal => tail::for_consumer(request.offset, tail::read(self, log, request)),
             Lookup::Segment(location) => match self.read_segment(log, &location, request, Waiting::Allowed) {
                 Ok(read) => Ok(read),
                 Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                     self.suspect(&location.segment);
                     Err(AttemptError::Moved)
                 }
-                Err(error) => Err(self.failure(&location.segment, request.offset, error).into()),
+                Err(error) => Err(self.failure(&location.segment, request.offset, error)),
             },
         })
     }
@@ -267,7 +269,7 @@ impl Readers {
         }
         // A search in a remote index takes several requests, so a consumer continues where its last read has ended.
         let continued = if segment.is_remote() {
-            remote_access::require()?;
+            self.may_wait_for_bucket().then_some(()).ok_or(SegmentError::WouldWait)?;
             segment.checked().position_of(request.offset)
         } else {
             log.record_read();
@@ -343,7 +345,8 @@ impl Readers {
         // The caller skips an empty batch, and reads again.
         let wanted = if header.record_count == 0 { first_len } else { wanted };
         let end = segment_len.min(at.saturating_add(wanted as u64));
-        if end - at >= SEND_FILE_MIN && file.is_trusted(at, end) {
+        // A network thread must never get a handle that waits for the bucket.
+        if end - at >= SEND_FILE_MIN && !self.may_wait_for_bucket() && file.is_trusted(at, end) {
             self.request_read_ahead(log, &file.segment, at, end);
             let len = u32::try_from(end - at).unwrap_or(u32::MAX);
             return Ok((

@@ -4,7 +4,7 @@
 //! Any read can load evicted pages, which then look as if they had never left. So all readers use a [`LogFile`], which forgets
 //! evicted ranges before it reads. If the system cannot tell what is cached, nothing is trusted.
 
-use std::{io, ops::Range, os::fd::BorrowedFd, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
 use ottla_storage::DiskFile;
 use ottla_storage_files::{
@@ -175,9 +175,5 @@ impl DiskFile for LogFile {
 
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
-    }
-
-    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }

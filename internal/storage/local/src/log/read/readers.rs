@@ -1,14 +1,19 @@
 //! The state that the reader threads share, and their queue of work.
 
-use std::{collections::VecDeque, fmt, sync::Arc};
+use std::{collections::VecDeque, fmt, ops::Range, sync::Arc};
 
 use ottla_budget::{RecordWorkers, Untaken, WorkerLimits};
-use ottla_storage::{Clock, LogSettings};
+use ottla_records::{LogId, Offset};
+use ottla_storage::{Clock, IoPermission, LogSettings};
 use parking_lot::{Condvar, Mutex};
 
 use super::{large_batches::LargeBatches, wal_demand::WalDemand};
 use crate::{
-    log::{LocalLog, damage::KnownDamage, epochs::Epochs},
+    log::{
+        LocalLog,
+        damage::{DamagedFile, KnownDamage},
+        epochs::Epochs,
+    },
     segment::{Segment, SegmentFiles},
 };
 
@@ -19,6 +24,7 @@ const RUN_FILES_MAX: usize = 32;
 pub(super) type Request = Box<dyn FnMut(&Readers, &Arc<Untaken>) -> bool + Send>;
 
 /// The reader threads and what they read from.
+#[derive(Clone)]
 pub(crate) struct Readers {
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -27,11 +33,11 @@ pub(crate) struct Readers {
     /// The most WAL files in one response, and the distance to the file that is loaded ahead. Consumers of many partitions need
     /// twice this many files in the page cache.
     pub(super) run_files: usize,
-    pub(super) demand: Mutex<WalDemand>,
-    pub(super) large_batches: LargeBatches,
-    pub(super) queue: Mutex<Queue>,
-    pub(super) wake: Condvar,
-    pub(super) wake_remote: Condvar,
+    pub(super) demand: Arc<Mutex<WalDemand>>,
+    pub(super) large_batches: Arc<LargeBatches>,
+    pub(super) queue: Arc<Mutex<Queue>>,
+    pub(super) wake: Arc<Condvar>,
+    pub(super) wake_remote: Arc<Condvar>,
 }
 
 #[derive(Default)]
@@ -67,17 +73,28 @@ impl Readers {
             damage,
             workers: RecordWorkers::new(workers),
             run_files: RUN_FILES_MAX,
-            demand: Mutex::default(),
-            large_batches: LargeBatches::default(),
-            queue: Mutex::default(),
-            wake: Condvar::new(),
-            wake_remote: Condvar::new(),
+            demand: Arc::default(),
+            large_batches: Arc::default(),
+            queue: Arc::default(),
+            wake: Arc::default(),
+            wake_remote: Arc::default(),
         }
     }
 
     /// A small arena means a small machine, whose page cache holds few WAL files.
     pub(crate) fn sized_for(self, arena_bytes: usize) -> Self {
         Self { run_files: (arena_bytes / (2 << 20)).clamp(4, RUN_FILES_MAX), ..self }
+    }
+
+    pub(super) fn may_wait_for_bucket(&self) -> bool {
+        self.files.permission == Some(IoPermission::ReadBucket)
+    }
+
+    /// Makes damage on the disk known. Damage in the bucket has a condition of its own, and no repair of the disk would help.
+    pub(super) fn note_damage(&self, log: LogId, file: DamagedFile, offsets: Range<Offset>, what: &str) {
+        if !self.may_wait_for_bucket() {
+            self.damage.found(log, file, offsets, what);
+        }
     }
 
     /// Stops the reader threads after the queued reads. Later requests are refused.

@@ -4,25 +4,26 @@ use std::{io, sync::Arc, thread::JoinHandle};
 
 use ottla_budget::{UNTAKEN_BYTES_PER_READER, Untaken};
 use ottla_records::Offset;
+use ottla_storage::IoPermission;
 use ottla_storage_files::{faults::Faults, segment::Part};
 
 use super::{
     readers::{Readers, Request},
     seek::Seek,
 };
-use crate::{
-    log::{LocalLog, view::Location},
-    remote_access,
-};
+use crate::log::{LocalLog, view::Location};
 
 /// No read is prepared while this many wait.
 const QUEUED_MAX: usize = 8;
 
 impl Readers {
     pub(crate) fn spawn_remote(self: &Arc<Self>, faults: &Faults) -> io::Result<JoinHandle<()>> {
-        let (readers, others) = (self.clone(), self.clone());
-        let run = move || remote_access::with(true, || readers.run_remote());
-        faults.spawn("remote-reader", run, move || others.abandon())
+        let mut files = self.files.permit(Some(IoPermission::ReadBucket));
+        // A turn must not wait for the bucket. No commit ever closes this gate.
+        files.gate = Arc::default();
+        let readers = Self { files: Arc::new(files), ..Self::clone(self) };
+        let others = self.clone();
+        faults.spawn("remote-reader", move || readers.run_remote(), move || others.abandon())
     }
 
     fn run_remote(&self) {

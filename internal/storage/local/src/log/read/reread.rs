@@ -5,7 +5,7 @@ use std::{io, iter, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::{Offset, batch::HEADER_SIZE};
-use ottla_storage::{DiskFile as _, Log as _, ReadError, ReadOrigin};
+use ottla_storage::{DiskFile as _, IoPermission, Log as _, ReadError, ReadOrigin};
 use ottla_storage_files::{
     disk::RemoteError,
     segment::{Headers, Part, may_follow},
@@ -23,7 +23,6 @@ use super::{
 };
 use crate::{
     log::{LocalLog, view::Location},
-    remote_access::{self, read_verified},
     schedule::Backlog,
     segment::Segment,
 };
@@ -52,7 +51,7 @@ impl Readers {
         ReadOrigin { mut offset, source }: ReadOrigin,
         mut skip: u64,
         len: usize,
-    ) -> Result<Bytes, ReadError> {
+    ) -> Attempt<Bytes, ReadError> {
         if let Some(origin) = source.and_then(|source| source.downcast::<SegmentOrigin>().ok()) {
             return self.copy(log, &origin, skip, len);
         }
@@ -60,11 +59,11 @@ impl Readers {
         loop {
             match start(log, offset)? {
                 StartPoint::Unflushed => {
-                    match tail::for_consumer(offset, from_unflushed(log, offset, skip, len)) {
+                    match tail::for_consumer(offset, from_unflushed(self, log, offset, skip, len)) {
                         Ok(Some(bytes)) => return Ok(bytes),
-                        Ok(None) => return Err(ReadError::OutOfRange { offset, bounds: log.bounds() }),
+                        Ok(None) => return Err(ReadError::OutOfRange { offset, bounds: log.bounds() }.into()),
                         Err(AttemptError::Moved) => {}
-                        Err(AttemptError::Failed(error)) => return Err(error),
+                        Err(error) => return Err(error),
                     }
                 }
                 StartPoint::Segments(segments, end) => match self.find(&segments, offset, skip)? {
@@ -81,7 +80,7 @@ impl Readers {
         segments: &[(Arc<Segment>, u64)],
         offset: Offset,
         mut skip: u64,
-    ) -> Result<SegmentPosition, ReadError> {
+    ) -> Attempt<SegmentPosition, ReadError> {
         for (segment, len) in segments {
             let (at, base) =
                 self.position(segment, *len, offset).map_err(|error| self.failure(segment, offset, error))?;
@@ -118,12 +117,12 @@ impl Readers {
         origin: &SegmentOrigin,
         skip: u64,
         len: usize,
-    ) -> Result<Bytes, ReadError> {
+    ) -> Attempt<Bytes, ReadError> {
         let (segment, mut offset) = (&origin.segment, origin.base);
         let from = origin.at.saturating_add(skip);
         let to = segment.len().min(from.saturating_add(len as u64));
         if from >= to {
-            return Err(ReadError::OutOfRange { offset, bounds: log.bounds() });
+            return Err(ReadError::OutOfRange { offset, bounds: log.bounds() }.into());
         }
         self.copy_range(log, origin, from..to, &mut offset)
             .map_err(|error| self.failure(segment, offset, error))
@@ -164,11 +163,16 @@ impl Readers {
             (at, *offset) = (at + header.length as u64, header.next_offset());
         };
         // The read of the header has checked the batch. Another check would download all of it for each part.
-        if segment.is_remote()
+        if self.may_wait_for_bucket()
             && start >= at + HEADER_SIZE as u64
-            && let Some(bytes) = read_verified(&*file.inner, start..end.min(at + first.length as u64))?
+            && let Some(remote) = file.inner.with_permission(IoPermission::ReadBucketStrictly)
         {
-            return Ok(bytes.into());
+            let mut bytes = vec![0; (end.min(at + first.length as u64) - start) as usize];
+            match remote.read_at(&mut bytes, start) {
+                Ok(read) if read == bytes.len() => return Ok(bytes.into()),
+                Err(error) if !RemoteError::is_damage(&error) => return Err(error.into()),
+                _ => {}
+            }
         }
         let id = BatchId { log: log.id, base: first.base_offset, crc: first.crc, len: first.length };
         if first.length > LARGE_BATCH {
@@ -212,15 +216,21 @@ fn start(log: &LocalLog, offset: Offset) -> Result<StartPoint, ReadError> {
 }
 
 /// `None` if the log ends before the bytes.
-fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> Attempt<Option<Bytes>> {
-    for batch in log.unflushed(offset) {
+fn from_unflushed(
+    readers: &Readers,
+    log: &LocalLog,
+    offset: Offset,
+    mut skip: u64,
+    len: usize,
+) -> Attempt<Option<Bytes>> {
+    for batch in log.unflushed(readers, offset) {
         let batch = batch?;
         if skip < batch.len.into() {
             let (at, end) = (skip as usize, len.saturating_add(skip as usize));
             if batch.len as usize > LARGE_BATCH {
-                return from_large_unflushed(log, batch.base, at..end);
+                return from_large_unflushed(readers, log, batch.base, at..end);
             }
-            let bytes = tail::bytes_at(log, batch.base, end)?;
+            let bytes = tail::bytes_at(readers, log, batch.base, end)?;
             // The caller has reserved memory only for the range.
             return Ok(bytes.get(at..bytes.len().min(end)).map(Bytes::copy_from_slice));
         }
@@ -230,9 +240,14 @@ fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> 
 }
 
 /// Reads a range of the batch that begins at `base`, up to the end of that batch.
-fn from_large_unflushed(log: &LocalLog, base: Offset, part: Range<usize>) -> Attempt<Option<Bytes>> {
-    let Readers { files, large_batches, .. } = &*log.readers;
-    let first = log.unflushed_run(base, 0)?.into_iter().next();
+fn from_large_unflushed(
+    readers: &Readers,
+    log: &LocalLog,
+    base: Offset,
+    part: Range<usize>,
+) -> Attempt<Option<Bytes>> {
+    let Readers { files, large_batches, .. } = readers;
+    let first = log.unflushed_run(readers, base, 0)?.into_iter().next();
     let entry = first.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
     let id = BatchId { log: log.id, base, crc: entry.crc, len: entry.len as usize };
     let copy_part = |batch: &[u8]| batch.get(part.start..part.end.min(id.len)).map(Bytes::copy_from_slice);
@@ -247,11 +262,9 @@ fn from_large_unflushed(log: &LocalLog, base: Offset, part: Range<usize>) -> Att
     if let Some(bytes) = large_batches.read_part(id, part.clone(), &read_at) {
         return Ok(Some(bytes));
     }
-    // Another thread repeats the read of a remote file, so this one must not allocate the whole batch.
-    if remote_access::was_refused() {
-        return Err(AttemptError::Failed(RemoteError::NotLocal.into()));
-    }
-    let batch = tail::bytes_at(log, base, 0)?;
+    // This fails if another thread must read the file from the bucket. This one then must not allocate the whole batch.
+    entry.wal.file.read_at(&mut [], 0)?;
+    let batch = tail::bytes_at(readers, log, base, 0)?;
     large_batches.remember(id, &batch);
     Ok(copy_part(&batch))
 }

@@ -12,6 +12,7 @@ use ottla_storage_files::{
 
 use super::{
     content::WRONG_CRC,
+    readers::Readers,
     retry::{Attempt, AttemptError},
     wal_run::{COPY_MAX, check, copy_run},
 };
@@ -21,7 +22,6 @@ use crate::{
         damage::DamagedFile,
         view::{Location, TailEntry},
     },
-    remote_access,
     schedule::Backlog,
 };
 
@@ -30,7 +30,7 @@ const REMOTE_BLOCK: u64 = 64 << 10;
 const REMOTE_BLOCKS_MAX: usize = 16;
 
 /// Reads from the WAL.
-pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Attempt<Read> {
+pub(super) fn read(readers: &Readers, log: &LocalLog, request: ReadRequest) -> Attempt<Read> {
     // Even a lookup can cost a request to the bucket.
     if request.max_bytes == 0 && !request.at_least_one {
         return Ok(Read {
@@ -40,53 +40,57 @@ pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Attempt<Read> {
             origin: request.offset.into(),
         });
     }
-    let mut run = log.unflushed_run(request.offset, request.max_bytes.min(COPY_MAX))?;
+    let mut run = log.unflushed_run(readers, request.offset, request.max_bytes.min(COPY_MAX))?;
     run.retain(|entry| entry.base < request.end);
     let (bounds, origin) = (log.bounds(), request.offset.into());
     if run.first().is_none_or(|first| first.len as usize > request.max_bytes && !request.at_least_one) {
         return Ok(Read { bounds, pieces: Vec::new(), more: true, origin });
     }
-    if remote_access::is_allowed() {
+    if readers.may_wait_for_bucket() {
         let neighbours = run.chunk_by(|one, next| {
             one.wal.number == next.wal.number && one.at / REMOTE_BLOCK == next.at / REMOTE_BLOCK
         });
         run.truncate(neighbours.take(REMOTE_BLOCKS_MAX).map(<[_]>::len).sum());
     } else {
-        log.readers.load_wanted_files(log.id, &mut run);
+        readers.load_wanted_files(log.id, &mut run);
     }
-    let (bytes, next) = read_run(log, &run)?;
+    let (bytes, next) = read_run(readers, log, &run)?;
     let more = next < bounds.high_watermark.min(request.end);
     Ok(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more, origin })
 }
 
 /// The batch that holds `offset`, and maybe those after it within `max_bytes`.
-pub(super) fn bytes_at(log: &LocalLog, offset: Offset, max_bytes: usize) -> Attempt<Bytes> {
-    Ok(read_run(log, &log.unflushed_run(offset, max_bytes.min(COPY_MAX))?)?.0)
+pub(super) fn bytes_at(
+    readers: &Readers,
+    log: &LocalLog,
+    offset: Offset,
+    max_bytes: usize,
+) -> Attempt<Bytes> {
+    Ok(read_run(readers, log, &log.unflushed_run(readers, offset, max_bytes.min(COPY_MAX))?)?.0)
 }
 
 /// The result of a read at `offset` for a consumer.
 pub(super) fn for_consumer<T>(offset: Offset, result: Attempt<T>) -> Attempt<T, ReadError> {
-    result.map_err(|error| match error {
-        AttemptError::Moved => AttemptError::Moved,
-        AttemptError::Failed(error) => AttemptError::Failed(match is_damage(&error) {
+    result.map_err(|error| {
+        error.described(|error| match is_damage(&error) {
             true => ReadError::Damaged { offset, detail: error.to_string().into() },
             false => ReadError::Failed(format!("the write-ahead log at offset {offset}: {error}").into()),
-        }),
+        })
     })
 }
 
 /// Reads the batches of a run up to the first one that cannot be read, and returns the offset after them too. Fails if there is none.
-fn read_run(log: &LocalLog, run: &[TailEntry]) -> Attempt<(Bytes, Offset)> {
+fn read_run(readers: &Readers, log: &LocalLog, run: &[TailEntry]) -> Attempt<(Bytes, Offset)> {
     let first = run.first().ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
     if let (Some(bytes), 1) = (&first.bytes, run.len()) {
         return Ok((bytes.clone(), first.next));
     }
     // A consumer that catches up must be several times as fast as the producers.
-    if let (bytes, count @ 1..) = copy_run(&log.readers.files, run, Backlog::HIGH) {
+    if let (bytes, count @ 1..) = copy_run(&readers.files, run, Backlog::HIGH) {
         return Ok((bytes, run[count - 1].next));
     }
     let alone = read_batch(first).map_err(|error| log.moved_or(first.base, error));
-    Ok((alone.inspect_err(|error| note_error(log, first, error))?, first.next))
+    Ok((alone.inspect_err(|error| note_error(readers, log, first, error))?, first.next))
 }
 
 fn is_damage(error: &io::Error) -> bool {
@@ -105,15 +109,10 @@ pub(crate) fn note_flushed_damage(log: &LocalLog, offsets: Range<Offset>) {
 }
 
 /// Makes it known if a batch cannot be read because it is damaged.
-fn note_error(log: &LocalLog, entry: &TailEntry, error: &AttemptError<io::Error>) {
+fn note_error(readers: &Readers, log: &LocalLog, entry: &TailEntry, error: &AttemptError<io::Error>) {
     if matches!(error, AttemptError::Failed(error) if is_damage(error)) {
         let file = DamagedFile::Wal(entry.wal.number);
-        log.readers.damage.found(
-            log.id,
-            file,
-            entry.base..entry.next,
-            "a batch differs from what was written",
-        );
+        readers.note_damage(log.id, file, entry.base..entry.next, "a batch differs from what was written");
     }
 }
 

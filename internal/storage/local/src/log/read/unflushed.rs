@@ -13,6 +13,7 @@ use ottla_storage::Log;
 use ottla_storage_files::sealed::SealedBatch;
 
 use super::{
+    readers::Readers,
     retry::{Attempt, AttemptError},
     wal_run::open_run,
 };
@@ -30,21 +31,30 @@ const BATCHES_MAX: usize = 4096;
 impl LocalLog {
     /// The batches from the one that holds `offset` up to the present high watermark. They end after an error. May wait for the
     /// disk, but reads only directories.
-    pub(super) fn unflushed(&self, mut offset: Offset) -> impl Iterator<Item = Attempt<SealedBatch>> {
+    pub(super) fn unflushed(
+        &self,
+        readers: &Readers,
+        mut offset: Offset,
+    ) -> impl Iterator<Item = Attempt<SealedBatch>> {
         let (end, mut sealed) = (self.bounds().high_watermark, None);
         iter::from_fn(move || {
-            let batch = (offset < end).then(|| self.unflushed_at(offset, &mut sealed))?;
+            let batch = (offset < end).then(|| self.unflushed_at(readers, offset, &mut sealed))?;
             offset = batch.as_ref().map_or(end, |batch| batch.next);
             Some(batch)
         })
     }
 
     /// Opens the batch that holds `offset`, and those after it within `max_bytes` and the limit of files.
-    pub(super) fn unflushed_run(&self, offset: Offset, max_bytes: usize) -> Attempt<Vec<TailEntry>> {
+    pub(super) fn unflushed_run(
+        &self,
+        readers: &Readers,
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Attempt<Vec<TailEntry>> {
         let (mut files, mut previous) = (0, None);
         let mut fits = |file: u64| {
             files += usize::from(previous.replace(file) != Some(file));
-            files <= self.readers.run_files
+            files <= readers.run_files
         };
         let (mut run, unsorted) = self.view(|view| match view.location(offset) {
             Some(Location::Tail(first)) => Ok((view.run_from(first, max_bytes, BATCHES_MAX), None)),
@@ -59,9 +69,9 @@ impl LocalLog {
         if last_base <= offset {
             unsorted.first_file = unsorted.first_file.max(last_file);
         }
-        let batches = self.readers.files.sealed.batches(self.id, unsorted, offset).take(BATCHES_MAX);
+        let batches = readers.files.sealed.batches(self.id, unsorted, offset).take(BATCHES_MAX);
         let mut batches = batches.take_while(|batch| batch.as_ref().map_or(true, |it| fits(it.file)));
-        run = open_run(&self.readers.files, &mut batches, max_bytes)
+        run = open_run(&readers.files, &mut batches, max_bytes)
             .map_err(|error| self.moved_or(offset, error))?;
         if let Some(last) = run.last() {
             *self.last_sealed.lock() = (last.base, last.wal.header.sequence);
@@ -83,7 +93,8 @@ impl LocalLog {
 
     /// `sealed` keeps the position in the directories for the next offset.
     fn unflushed_at<'a>(
-        &'a self,
+        &self,
+        readers: &'a Readers,
         offset: Offset,
         sealed: &mut Option<SealedBatches<'a>>,
     ) -> Attempt<SealedBatch> {
@@ -94,7 +105,7 @@ impl LocalLog {
             let in_tail: Attempt<_> = self.view(|view| match view.location(offset) {
                 Some(Location::Tail(at)) => Ok(Some(view.tail[at].to_sealed(self.id))),
                 Some(Location::Sealed(unsorted)) => {
-                    *sealed = Some(self.readers.files.sealed.batches(self.id, unsorted, offset));
+                    *sealed = Some(readers.files.sealed.batches(self.id, unsorted, offset));
                     Ok(None)
                 }
                 _ => Err(AttemptError::Moved),

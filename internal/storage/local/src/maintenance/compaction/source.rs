@@ -140,11 +140,12 @@ impl<'a> Source<'a> {
     fn search_aborted(&mut self, from: Offset) -> Result<(), CleanError> {
         let mut search = AbortedSearch::new(from..self.closed.end, ABORTED_AT_ONCE);
         let indexes = self.log.view(|view| view.search_aborted(&mut search));
-        let search =
-            self.cleaner.readers.find_aborted(self.log, &indexes, search).map_err(|error| match error {
+        let search = self.cleaner.readers.find_aborted(self.log, &indexes, search).map_err(|error| {
+            match error.into() {
                 ReadError::OutOfRange { .. } => CleanError::LogChanged,
                 error => io::Error::other(error).into(),
-            })?;
+            }
+        })?;
         self.searched = search.range().end;
         self.visibility = BatchVisibility::new(self.log_start, search.into_found());
         Ok(())

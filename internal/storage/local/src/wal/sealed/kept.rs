@@ -7,7 +7,6 @@ use std::{
     path::PathBuf,
 };
 
-use ottla_storage::{Access, FileKind};
 use ottla_storage_files::wal::keep_mark;
 
 use super::{FileName, SealedFiles};
@@ -15,7 +14,7 @@ use super::{FileName, SealedFiles};
 impl SealedFiles {
     /// Durably marks the file with this number.
     pub(crate) fn keep(&self, number: u64) -> io::Result<()> {
-        match self.disk.open(&self.mark(number), Access::CreateNew, FileKind::Cached) {
+        match self.create(&self.mark(number)) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
             _ => Ok(self.disk.sync_dir(&self.dir)?),
         }

@@ -3,7 +3,10 @@
 use std::io::{self, ErrorKind};
 
 use ottla_records::{LogId, Offset};
-use ottla_storage_files::sealed::{Cursor, Found, SealedBatch, Unsorted, files_from};
+use ottla_storage_files::{
+    disk::RemoteError,
+    sealed::{Cursor, Found, SealedBatch, Unsorted, files_from},
+};
 
 use super::SealedFiles;
 
@@ -91,7 +94,7 @@ impl SealedBatches<'_> {
                     Ok(Found::Earlier(_)) => break earlier,
                     Ok(Found::Later) => break later,
                     Ok(Found::Unknown) => {}
-                    Err(error) => failure = Some(error),
+                    Err(error) => failure = failure.filter(RemoteError::is_not_local).or(Some(error)),
                 }
             };
         }

@@ -23,7 +23,7 @@ use std::{
 
 use hashlink::LruCache;
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, conditions::Conditions};
+use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, IoPermission, conditions::Conditions};
 use ottla_storage_files::{
     sealed::{Directory, SealedBatch, SealedFile, directory_path, files_from, has_directory},
     wal::{self, FileHeader, WalFile},
@@ -37,20 +37,22 @@ pub(crate) use self::{
 };
 
 /// The sealed files of a data directory, and their directories. Both are read through the page cache.
+#[derive(Clone)]
 pub struct SealedFiles {
+    permission: Option<IoPermission>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// Sorted by sequence.
-    list: Mutex<Arc<[SealedFile]>>,
-    open: Mutex<LruCache<FileName, Arc<dyn DiskFile>>>,
+    list: Arc<Mutex<Arc<[SealedFile]>>>,
+    open: Arc<Mutex<LruCache<FileName, Arc<dyn DiskFile>>>>,
     /// Not set in a tool, which must not write.
-    broker: OnceLock<(Conditions, Arc<dyn Clock>)>,
-    rebuilds: Rebuilds,
+    broker: Arc<OnceLock<(Conditions, Arc<dyn Clock>)>>,
+    rebuilds: Arc<Rebuilds>,
     /// Held while the list has new files that the logs do not count yet, and while released files pass to the remover.
-    pub(crate) sealing: Mutex<()>,
+    pub(crate) sealing: Arc<Mutex<()>>,
     /// Whether a checkpoint would probably release files.
-    pub(crate) is_release_due: AtomicBool,
-    pub(crate) space: SealedSpace,
+    pub(crate) is_release_due: Arc<AtomicBool>,
+    pub(crate) space: Arc<SealedSpace>,
 }
 
 /// A sealed file or a directory, by the number in its name.
@@ -70,8 +72,13 @@ impl SealedFiles {
     /// Begins with an empty list, and keeps at most `max_open` files of `dir` open.
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, max_open: usize) -> Self {
         let (list, broker, rebuilds, sealing, is_release_due, space) = Default::default();
-        let open = Mutex::new(LruCache::new(max_open.max(1)));
-        Self { disk, dir, list, open, broker, rebuilds, sealing, is_release_due, space }
+        let open = Arc::new(Mutex::new(LruCache::new(max_open.max(1))));
+        Self { permission: None, disk, dir, list, open, broker, rebuilds, sealing, is_release_due, space }
+    }
+
+    /// Another handle to the same files and caches.
+    pub(crate) fn permit(&self, permission: Option<IoPermission>) -> Self {
+        Self { permission, disk: self.disk.clone().permit(permission), ..self.clone() }
     }
 
     pub(crate) fn attach_broker(&self, conditions: Conditions, clock: Arc<dyn Clock>) {
@@ -146,7 +153,7 @@ impl SealedFiles {
         // An earlier attempt may have found the disk full.
         self.remove(FileName::Directory(number))?;
         let mut batch_bytes = 0;
-        Directory { file: self.disk.open(&path, Access::CreateNew, FileKind::Cached)?, number }
+        Directory { file: self.create(&path)?, number }
             .write(&mut batches.inspect(|batch| batch_bytes += u64::from(batch.len)))?;
         self.disk.sync_dir(&self.dir)?;
         self.set_list(&[&self.list(), files].concat());
@@ -192,11 +199,15 @@ impl SealedFiles {
     fn open(&self, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
         let mut open = self.open.lock();
         if let Some(file) = open.get(&name) {
-            return Ok(file.clone());
+            return Ok(file.clone().permit(self.permission));
         }
         let file = self.disk.open(&self.path(name), Access::Write, FileKind::Cached)?;
         open.insert(name, file.clone());
-        Ok(file)
+        Ok(file.permit(self.permission))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.disk.open(path, Access::CreateNew, FileKind::Cached)?.permit(self.permission))
     }
 
     pub(crate) fn path(&self, name: FileName) -> PathBuf {

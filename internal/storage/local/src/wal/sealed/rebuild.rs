@@ -6,13 +6,12 @@
 use std::{
     collections::VecDeque,
     io::{self, ErrorKind, IoSlice},
-    os::fd::BorrowedFd,
     path::Path,
     sync::Arc,
     time::Duration,
 };
 
-use ottla_storage::{Access, DiskFile, FileKind, SyncError, conditions::Case};
+use ottla_storage::{DiskFile, IoPermission, SyncError, conditions::Case};
 use ottla_storage_files::{
     causes::DISK_UNRELIABLE,
     disk::RemoteError,
@@ -21,7 +20,6 @@ use ottla_storage_files::{
 use parking_lot::Mutex;
 
 use super::{FileName, SealedFiles, scan::write_listing};
-use crate::remote_access;
 
 /// No sealed file has the sequence 0, so a start removes this directory.
 const UNFINISHED: FileName = FileName::Directory(0);
@@ -80,8 +78,9 @@ impl SealedFiles {
         if let Some(remote) = RemoteError::of(error) {
             return Err(remote.clone().into());
         }
-        // The flusher may wait for this rebuild.
-        let rebuilt = remote_access::with(false, || self.rebuilt_directory(number))?;
+        // The flusher may wait for this rebuild, so it must not wait for the bucket.
+        let local = self.permit(self.permission.filter(|it| *it == IoPermission::UseSortingReserve));
+        let rebuilt = local.rebuilt_directory(number)?;
         if let Some(conditions) = self.conditions() {
             conditions.raise(&DISK_UNRELIABLE, Case::new(&name_of(number), error));
         }
@@ -91,7 +90,7 @@ impl SealedFiles {
     fn rebuild_on_disk(&self, number: u64) -> io::Result<Directory> {
         self.broker.get().ok_or(ErrorKind::ReadOnlyFilesystem)?;
         let (name, unfinished) = (FileName::Directory(number), self.path(UNFINISHED));
-        let rebuilt = self.disk.open(&unfinished, Access::CreateNew, FileKind::Cached).and_then(|file| {
+        let rebuilt = self.create(&unfinished).and_then(|file| {
             let directory = Directory { file, number };
             if write_listing(self, &directory)? {
                 // If a power cut undoes this, the next lookup rebuilds the directory again.
@@ -124,14 +123,6 @@ impl DiskFile for MemoryFile {
         io::Read::read(&mut self.bytes.lock().get(at as usize..).unwrap_or_default(), buf)
     }
 
-    fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        self.read_at(buf, at)
-    }
-
-    fn start_reading(&self, _: u64, _: u64) -> io::Result<()> {
-        Ok(())
-    }
-
     fn write_all_at(&self, bufs: &[IoSlice<'_>], _: u64) -> io::Result<()> {
         let mut bytes = self.bytes.lock();
         bufs.iter().for_each(|buf| bytes.extend_from_slice(buf));
@@ -147,9 +138,5 @@ impl DiskFile for MemoryFile {
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.bytes.lock().len() as u64)
-    }
-
-    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }

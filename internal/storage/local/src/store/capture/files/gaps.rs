@@ -1,6 +1,6 @@
 //! Finds the places of the damaged batches in a segment that is not compacted.
 
-use std::{io, ops::Range, os::fd::BorrowedFd, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
 use ottla_records::Offset;
 use ottla_storage::DiskFile;
@@ -64,19 +64,7 @@ impl DiskFile for WithoutBadBlocks {
         read_around_bad_blocks(self.0.as_ref(), buf, at)
     }
 
-    fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        self.0.read_at_nowait(buf, at)
-    }
-
-    fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
-        self.0.start_reading(at, len)
-    }
-
     fn len(&self) -> io::Result<u64> {
         self.0.len()
-    }
-
-    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }

@@ -28,7 +28,6 @@ use super::{
 use crate::{
     bucket::RemoteFiles,
     log::{LocalLog, Location, TailEntry, WAL_FILES, read_batch},
-    remote_access,
     segment::Segment,
     store::LogStore,
     wal::sealed,
@@ -157,7 +156,7 @@ impl<'a> Healer<'a> {
     fn end_of_pieces(&self, name: FileName) -> io::Result<Option<(u64, Offset)>> {
         let Some(row) = self.remote.catalog.file(name)? else { return Ok(None) };
         let (at, len, mut header) = (row.identity.last_batch, row.len, [0; HEADER_SIZE]);
-        remote_access::with(true, || self.remote.open_copy(row).read_at(&mut header, at))?;
+        self.remote.open_copy(row).read_at(&mut header, at)?;
         Ok(BatchHeader::parse(&header).ok().map(|last| match at + last.length as u64 {
             end if end <= len => (end, last.next_offset()),
             _ => (at, last.base_offset),
@@ -179,13 +178,12 @@ impl<'a> Healer<'a> {
             }
         }
         for (number, file) in directories {
-            let directory = Directory { file, number };
-            let mut entries = remote_access::with(true, || directory.entries());
-            while let Some(batch) = read_copy(|| entries.next().transpose())?.flatten() {
+            let mut entries = Directory { file, number }.entries();
+            while let Some(batch) = unless_damaged(entries.next().transpose())?.flatten() {
                 if self.is_in_gap(batch.log, batch.base)
                     && let Some(entry) =
                         files.get(&batch.file).and_then(|wal| TailEntry::from_sealed(&batch, wal.clone()))
-                    && let Some(bytes) = read_copy(|| read_batch(&entry))?
+                    && let Some(bytes) = unless_damaged(read_batch(&entry))?
                 {
                     self.offer(batch.log, &bytes)?;
                 }
@@ -307,8 +305,8 @@ impl<'a> Healer<'a> {
 }
 
 /// `None` if these bytes are damaged in the bucket too.
-fn read_copy<T>(read: impl FnOnce() -> io::Result<T>) -> io::Result<Option<T>> {
-    match remote_access::with(true, read) {
+fn unless_damaged<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
         Err(error) if RemoteError::is_damage(&error) || error.kind() == ErrorKind::InvalidData => Ok(None),
         read => read.map(Some),
     }
