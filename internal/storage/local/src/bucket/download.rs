@@ -12,8 +12,7 @@ use std::{
 };
 
 use ottla_lean::LeanSort;
-use ottla_records::LogId;
-use ottla_storage::{Access, DiskFile, FileKind, Log, conditions::Case};
+use ottla_storage::{Access, DiskFile, FileKind, conditions::Case};
 use ottla_storage_files::{
     causes::DOWNLOAD_FAILS,
     disk::{RemoteError, is_full, unless_missing},
@@ -23,13 +22,7 @@ use ottla_storage_files::{
 use ottla_storage_state::catalog::{CatalogFile, FileId, FileName};
 
 use super::{RemoteFiles, file::RemoteFile, set_modified};
-use crate::{
-    log::{LocalLog, Logs},
-    schedule::Backlog,
-    segment::SegmentFiles,
-    space::DiskUsage,
-    wal::sealed,
-};
+use crate::{log::Logs, schedule::Backlog, segment::SegmentFiles, space::DiskUsage, wal::sealed};
 
 const TICK: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -119,7 +112,7 @@ impl Downloader {
     fn wanted(&self) -> Vec<Arc<RemoteFile>> {
         let (disk, mut wanted, mut bytes) = (&self.remote.disk, Vec::new(), 0);
         for folder in disk.folders() {
-            let log = folder.and_then(|id| self.log(id));
+            let log = folder.and_then(|id| self.logs.live(id));
             let (is_known, is_tiered) =
                 log.map_or((true, false), |log| (log.has_settings(), log.tiering().is_some()));
             for file in disk
@@ -146,7 +139,7 @@ impl Downloader {
             }
             FileName::Segment(id, base, part) => (id, base, part),
         };
-        let class = match self.log(id)? {
+        let class = match self.logs.live(id)? {
             _ if !self.can_stay_remote(name) => 1,
             log if !log.has_settings() || log.tiering().is_some() => return None,
             log if log.is_compacted() => 3,
@@ -159,10 +152,6 @@ impl Downloader {
     fn can_stay_remote(&self, name: FileName) -> bool {
         let FileName::Segment(id, base, part) = name else { return false };
         Part::ALWAYS.contains(&part) && self.remote.contains(FileName::Segment(id, base, Part::Log))
-    }
-
-    fn log(&self, id: LogId) -> Option<Arc<LocalLog>> {
-        self.logs.lock().get(&id).filter(|log| !log.is_deleted()).cloned()
     }
 
     /// How many bytes downloads may add to the disk.
@@ -248,7 +237,8 @@ impl Downloader {
             FileName::Directory(number) => self.files.sealed.close(sealed::FileName::Directory(number)),
             FileName::Segment(id, base, part) => {
                 drop(self.files.close(id, base, &[part]));
-                self.log(id)
+                self.logs
+                    .live(id)
                     .and_then(|log| log.segment_at(base))
                     .iter()
                     .for_each(|segment| self.remote.update(segment));

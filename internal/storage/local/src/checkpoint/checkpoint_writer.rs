@@ -1,10 +1,6 @@
 //! Collects the state of all logs and writes it into the checkpoint.
 
-use std::{
-    collections::{HashMap, HashSet},
-    io,
-    sync::Arc,
-};
+use std::{collections::HashSet, io, sync::Arc};
 
 use ottla_records::{LogId, Offset};
 use ottla_storage::Log;
@@ -12,28 +8,27 @@ use ottla_storage_files::{
     checkpoint::{Checkpoints, Increment, LogCheckpoint},
     sealed::{SealedFile, needed_files},
 };
-use parking_lot::Mutex;
 
 use crate::{
     commit::{SLICE, WalInbox},
-    log::LocalLog,
+    log::{LocalLog, Logs},
     schedule::Backlog,
     segment::SegmentFiles,
-    work_queues::{Dirty, FlushQueue},
+    work_queues::{Dirty, WorkQueues},
 };
 
 /// Writes checkpoints.
 pub(crate) struct CheckpointWriter {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) files: Arc<SegmentFiles>,
-    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) inbox: Arc<WalInbox>,
-    pub(crate) logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
+    pub(crate) logs: Logs,
     /// Logs that stay in the checkpoint although they were not recovered.
     pub(crate) unknown: Arc<HashSet<LogId>>,
     /// The leader epoch of this run of the broker.
     pub(crate) epoch: i32,
-    /// Changes that no checkpoint has recorded yet, apart from those in the flush queue.
+    /// Changes that no checkpoint has recorded yet, apart from those in the queue.
     pub(crate) unsaved: Dirty,
     /// How many logs the last checkpoint found changed.
     pub(crate) changed_logs: usize,
@@ -43,7 +38,7 @@ impl CheckpointWriter {
     /// Writes the checkpoint of a clean shutdown. Batches that are in no segment yet stay in the WAL.
     pub(super) fn write_last(&mut self, replay_from: u64) -> io::Result<()> {
         // With the ends of their logs, a repair can name the offsets that a damaged WAL has lost, and never reuses them.
-        let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
+        let mut logs = self.logs.all();
         logs.retain(|log| log.view(|view| !view.tail.is_empty()));
         self.unsaved.logs.extend(logs.into_iter().map(|log| (log.id(), log)));
         self.write(replay_from, true, &|| Backlog::URGENT)
@@ -58,7 +53,7 @@ impl CheckpointWriter {
         backlog: &dyn Fn() -> Backlog,
     ) -> io::Result<()> {
         let unsaved = &mut self.unsaved;
-        unsaved.merge(self.flush_queue.take_dirty());
+        unsaved.merge(self.queues.checkpoint.take_dirty());
         // Take the lengths before the sync, so that the sync covers at least these bytes.
         let mut changed: Vec<(LogId, LogCheckpoint)> = unsaved
             .logs
@@ -68,7 +63,7 @@ impl CheckpointWriter {
             .collect();
         // A segment created meanwhile may already be in `changed`, because it is marked before it becomes
         // visible.
-        let later = self.flush_queue.take_dirty();
+        let later = self.queues.checkpoint.take_dirty();
         unsaved.segments.extend(later.segments.iter().copied());
         unsaved.dirs.extend(later.dirs.iter().copied());
         unsaved.root |= later.root;

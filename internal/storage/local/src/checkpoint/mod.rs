@@ -51,7 +51,7 @@ use crate::{
     schedule::Backlog,
     segment::SegmentFiles,
     wal::{Pressure, Ring},
-    work_queues::{FlushQueue, Removals, RetentionSchedule},
+    work_queues::{RetentionSchedule, WorkQueues},
 };
 
 /// How long the keeper sleeps if nothing wakes it.
@@ -64,10 +64,9 @@ pub(crate) const WAL_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// The keeper thread.
 pub(crate) struct Keeper {
     pub(crate) files: Arc<SegmentFiles>,
-    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) ring: Arc<Ring>,
     pub(crate) inbox: Arc<WalInbox>,
-    pub(crate) removals: Arc<Removals>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) clock_file: Option<ClockFile>,
     pub(crate) faults: Faults,
@@ -76,7 +75,7 @@ pub(crate) struct Keeper {
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) schedule: CheckpointSchedule,
     pub(crate) checkpoint_writer: CheckpointWriter,
-    pub(crate) retention: RetentionSchedule,
+    pub(crate) retention_schedule: RetentionSchedule,
     pub(crate) deleted_logs: DeletedLogs,
     pub(crate) backup_hold: BackupHold,
     pub(crate) memory: MemoryKeeper,
@@ -102,7 +101,7 @@ impl Keeper {
                 Ok(()) if stop => return,
                 Ok(()) => self.ring.wait(TICK),
                 Err(error) if is_full(&error) => {
-                    self.removals.hurry();
+                    self.queues.removals.hurry();
                     self.ring.disk_is_full();
                     if stop {
                         return;
@@ -138,7 +137,7 @@ impl Keeper {
             && self.ring.pressure().disk_full
             && !self.files.gate.is_saturated();
         self.ring.grow(lacks_file.then_some(IoPermission::UseSortingReserve))?;
-        let removed = self.removals.take_gone();
+        let removed = self.queues.removals.take_gone();
         let pressure = self.ring.pressure();
         if !removed.is_empty() {
             self.files.sealed.note_deletion();
@@ -148,23 +147,24 @@ impl Keeper {
             self.inbox.send(Control::NextFile);
         }
         // Use the flush that the arena has needed anyway. A further one would write short runs.
-        let flushed = self.flush_queue.wanted_before();
+        let flushed = self.queues.flush.wanted_before();
         if flushed > self.first_needed() {
             self.schedule.request_if_due(flushed, now);
         }
         self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
-        self.schedule.limit_bypassed(self.flush_queue.bypassed_bytes(), &pressure, now);
+        self.schedule.limit_bypassed(self.queues.checkpoint.bypassed_bytes(), &pressure, now);
         let first_needed = self.first_needed();
         if first_needed > self.checkpoint_writer.checkpoints.current().replay_from {
             self.schedule.request_if_due(first_needed, now);
         }
-        if self.flush_queue.take_checkpoint_wanted() {
+        if self.queues.checkpoint.take_wanted() {
             self.schedule.request(pressure.active);
         }
         self.replace_damaged_files(pressure.active);
         // Retention runs before the checkpoint: on a full disk, deleting old segments may make space for it.
-        self.retention.run(now);
-        if let Some(request) = self.flush_queue.take_checkpoint_request() {
+        self.retention_schedule.run(&self.queues.retention, now);
+        let request = self.queues.checkpoint.request.lock().take();
+        if let Some(request) = request {
             self.checkpoint(request.sequence.max(self.first_needed()), now)?;
             (request.then)(&self.checkpoint_writer.checkpoints);
         }
@@ -173,7 +173,7 @@ impl Keeper {
             self.seal_newest_records(&pressure);
         }
         if let Some(sequence) = self.schedule.next(now)
-            && self.flush_queue.flush_before(sequence)
+            && self.queues.flush.flush_before(sequence)
         {
             self.checkpoint(sequence, now)?;
         }
@@ -202,14 +202,15 @@ impl Keeper {
     /// Passes the sealed files that the checkpoint no longer lists to the remover.
     fn remove_released_files(&self) {
         let sealing = self.files.sealed.sealing.lock();
-        self.removals
+        self.queues
+            .removals
             .remove_sealed(self.files.sealed.release(&self.checkpoint_writer.checkpoints.current().sealed));
         drop(sealing);
         if self.files.sealed.space.is_urgent() {
-            self.removals.hurry();
-            self.flush_queue.check_now();
+            self.queues.removals.hurry();
+            self.queues.flush.check_now();
             // The limit for the whole disk may need no more sorting.
-            self.retention.queue.check_disk();
+            self.queues.retention.check_disk();
         }
     }
 
@@ -283,11 +284,11 @@ impl Keeper {
         self.schedule.record_attempt(now, found_full);
         if found_full {
             self.files.sealed.is_release_due.fetch_or(was_release_due, Ordering::AcqRel);
-            self.retention.queue.check_all();
+            self.queues.retention.check_all();
         }
         written?;
         self.ring.remove_sealed(|sequence| self.files.sealed.get(sequence).is_some());
-        self.backup_hold.extend(&self.ring, &self.removals, sequence);
+        self.backup_hold.extend(&self.ring, &self.queues.removals, sequence);
         self.ring.free_before(sequence);
         self.remove_released_files();
         self.deleted_logs.release(sequence);
@@ -310,6 +311,7 @@ mod tests {
     use super::*;
     use crate::{
         flush::{Flusher, Sorter},
+        log::Logs,
         wal::{Arena, RingLengths},
         work_queues::Dirty,
     };
@@ -324,8 +326,7 @@ mod tests {
             disk.create_dir(&root.join(dir)).unwrap();
         }
         let files = Arc::new(SegmentFiles::new(disk.clone(), root.join("logs"), NonZeroUsize::MIN));
-        let (inbox, flush_queue) = (Arc::new(WalInbox::default()), Arc::new(FlushQueue::default()));
-        let (removals, logs) = (Arc::new(Removals::default()), Arc::default());
+        let (inbox, queues) = (Arc::new(WalInbox::default()), Arc::new(WorkQueues::default()));
         let ring = Ring::new(
             disk.clone(),
             root.join("wal"),
@@ -336,7 +337,7 @@ mod tests {
         );
         Keeper {
             files: files.clone(),
-            flush_queue: flush_queue.clone(),
+            queues: queues.clone(),
             durable_end: Arc::new(DurableEnd::open(disk.clone(), root, 0).unwrap()),
             backup_hold: BackupHold::new(disk.clone(), root.join("wal")),
             wal_sync_due: Duration::MAX,
@@ -345,7 +346,6 @@ mod tests {
             seals_all: false,
             conditions: Conditions::new(Arc::new(ManualClock::at(0))),
             ring: Arc::new(ring),
-            removals: removals.clone(),
             clock: Arc::new(ManualClock::at(0)),
             faults: Faults::new(Arc::new(|_| {})),
             stop: Arc::default(),
@@ -354,15 +354,15 @@ mod tests {
                 checkpoints: Checkpoints::load(disk, root.join("checkpoint")).unwrap(),
                 files: files.clone(),
 
-                flush_queue: flush_queue.clone(),
+                queues: queues.clone(),
                 inbox: inbox.clone(),
-                logs: Arc::clone(&logs),
+                logs: Logs::default(),
                 unknown: Arc::default(),
                 epoch: 0,
                 unsaved: Dirty::default(),
                 changed_logs: 0,
             },
-            retention: RetentionSchedule::new(Arc::default(), retention, false),
+            retention_schedule: RetentionSchedule::new(retention, false),
             deleted_logs: DeletedLogs::new([], 0, Box::new(|_| {})),
             memory: MemoryKeeper::new(Arena::new(1 << 20), inbox.clone(), Arc::new(AtomicI64::new(i64::MAX))),
             inbox,
@@ -393,11 +393,10 @@ mod tests {
         let flusher = Flusher {
             gate: Arc::default(),
             clock: Arc::new(ManualClock::at(0)),
-            flush_queue: keeper.flush_queue.clone(),
+            queues: keeper.queues.clone(),
             arena: Arena::new(1 << 20),
             ring: keeper.ring.clone(),
             faults: keeper.faults.clone(),
-            retention: Arc::default(),
             full_disk_pause: Duration::ZERO,
             run_bytes: 1,
             writers: Vec::new(),
@@ -417,7 +416,7 @@ mod tests {
                 }
                 keeper.ring.wait(TICK);
             }
-            keeper.flush_queue.stop();
+            keeper.queues.flush.stop();
         });
         let pressure = keeper.ring.pressure();
         assert_eq!((pressure.live_files, pressure.spares), (1, 1));
@@ -434,7 +433,7 @@ mod tests {
         keeper.schedule.request(0);
         failing.fail_from_now();
         assert!(is_full(&keeper.tick().unwrap_err()));
-        assert!(keeper.retention.queue.has_work(), "retention was not asked for room");
+        assert!(keeper.queues.retention.has_work(), "retention was not asked for room");
         let before = failing.operations();
         keeper.tick().unwrap();
         assert_eq!(failing.operations(), before, "the checkpoint was tried again at once");

@@ -12,10 +12,10 @@ use crate::log::LocalLog;
 impl CheckpointWriter {
     /// Moves all entries of the tails that lie in the files before `sequence` into a new directory.
     pub(super) fn seal_before(&self, sequence: u64, permission: Option<IoPermission>) -> io::Result<()> {
-        if !self.flush_queue.needs_sealing(self.checkpoints.current().replay_from) {
+        if !self.queues.flush.needs_sealing(self.checkpoints.current().replay_from) {
             return Ok(());
         }
-        let (mut logs, mut files) = (Vec::from_iter(self.logs.lock().values().cloned()), SortedMap::new());
+        let (mut logs, mut files) = (self.logs.all(), SortedMap::new());
         logs.retain(|log| !log.is_deleted() && log.view(|view| view.count_before(sequence) > 0));
         logs.lean_sort_by_key(|log| log.id());
         for log in &logs {
@@ -38,10 +38,10 @@ impl CheckpointWriter {
         for log in &logs {
             // Another thread may be flushing some of the batches. The directory then lists more than the log needs.
             log.state.seal(&log.write_lock(), sequence);
-            self.flush_queue.mark_changed(log);
+            self.queues.checkpoint.mark_changed(log);
         }
         drop(sealing);
-        self.flush_queue.check_now();
+        self.queues.flush.check_now();
         Ok(())
     }
 }

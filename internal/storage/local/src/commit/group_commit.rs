@@ -19,7 +19,7 @@ use super::{
 use crate::{
     log::{LocalLog, TailEntry},
     wal::Piece,
-    work_queues::FlushQueue,
+    work_queues::WorkQueues,
 };
 
 /// Up to this length, a record gets a copy of its batches right behind its directory. That usually saves a block.
@@ -134,15 +134,9 @@ impl Commit {
     }
 
     /// Makes the durable changes visible to readers, and answers their requests.
-    pub(super) fn publish(
-        self,
-        wal: &Arc<WalFile>,
-        record_at: u64,
-        flush_queue: &FlushQueue,
-        now: TimestampMs,
-    ) {
+    pub(super) fn publish(self, wal: &Arc<WalFile>, record_at: u64, queues: &WorkQueues, now: TimestampMs) {
         let Self { intakes, mut deliveries, parcels, placements, log_starts } = self;
-        let mut uncopied = flush_queue.uncopied.lock();
+        let mut uncopied = queues.uncopied.lock();
         if let Some(changes) = &mut uncopied {
             placements.iter().for_each(|it| changes.note(&it.append.log, it.append.header.length));
             log_starts.iter().for_each(|new| changes.note(&new.log, 0));
@@ -162,7 +156,7 @@ impl Commit {
                 segment,
                 now,
             );
-            flush_queue.mark_changed(log);
+            queues.checkpoint.mark_changed(log);
         }
         for Placement { parcel, append, placed, position, bypassed } in placements {
             let header = &append.header;
@@ -190,19 +184,20 @@ impl Commit {
                 append.log.bounds().log_start
             };
             if bypassed.is_none() && append.log.queue() {
-                flush_queue.push(append.log.clone());
+                queues.flush.push(append.log.clone());
             }
             notify_watchers(&append.log, &mut deliveries);
             let append_time = append.stamp.append_time();
             let answer = Appended { base_offset: placed.base, log_start, append_time, duplicate: false };
             append.answer(Ok(answer), &mut deliveries);
         }
-        flush_queue.add_bytes(new_bytes);
+        queues.retention.add_growth(new_bytes as u64);
+        queues.flush.add_bytes(new_bytes);
         for NewLogStart { log, offset, done } in log_starts {
             log.state.move_start(offset);
             // Mark the log before anything is written to a later file, so that the checkpoint that
             // frees this file includes the log start.
-            flush_queue.mark_changed(&log);
+            queues.checkpoint.mark_changed(&log);
             let _ = done.send(Ok(()));
         }
         drop(uncopied);

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     schedule::Gate,
     wal::{Arena, NoSpace, Piece, Ring},
-    work_queues::FlushQueue,
+    work_queues::WorkQueues,
 };
 
 /// About how many bytes of batches go into one record. Larger records would delay the first batches; smaller
@@ -51,7 +51,7 @@ pub(crate) struct WalWriter {
     pub(crate) gate: Arc<Gate>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: Arc<TimeJudge>,
-    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) faults: Faults,
     pub(crate) conditions: Conditions,
     pub(crate) sequencer: Sequencer,
@@ -138,7 +138,7 @@ impl WalWriter {
         match written {
             Ok(at) => {
                 self.note_written(&commit, began);
-                commit.publish(&file, at, &self.flush_queue, self.clock.wall());
+                commit.publish(&file, at, &self.queues, self.clock.wall());
                 self.raise_watermark(began)
             }
             Err(error) if is_full(&error) => {

@@ -35,9 +35,10 @@ impl RunWriter {
         // These batches never enter the tail, so waiting consumers need them in the page cache.
         let mode = WriteMode { is_awaited: log.is_recently_read() || log.watchers() != 0, has_turn: false };
         let (count, reached) = self.writer.append(log, &active, &settings, batches, mode, &mut writing)?;
-        self.flush_queue.mark_written(log.id(), active.base);
+        self.queues.checkpoint.mark_written(log.id(), active.base);
         self.sync(log, active.base)?;
-        self.flush_queue.add_bypassed(reached.len - active.len);
+        self.queues.retention.add_growth(reached.len - active.len);
+        self.queues.checkpoint.add_bypassed(reached.len - active.len);
         Ok(Some((count, reached)))
     }
 

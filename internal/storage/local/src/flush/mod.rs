@@ -46,7 +46,7 @@ use crate::{
     options::Sorting,
     schedule::{Backlog, Gate},
     wal::{Arena, Ring},
-    work_queues::{FlushQueue, RetentionQueue},
+    work_queues::WorkQueues,
 };
 
 /// The flusher wakes when this many runs' worth of new bytes wait.
@@ -60,7 +60,7 @@ const POSTPONED_BATCH_MAX: usize = 128 << 10;
 
 /// The flusher thread.
 pub(crate) struct Flusher {
-    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) arena: Arena,
     pub(crate) ring: Arc<Ring>,
     pub(crate) gate: Arc<Gate>,
@@ -70,8 +70,6 @@ pub(crate) struct Flusher {
     pub(crate) full_disk_pause: Duration,
     /// A log with this many unflushed bytes is flushed at once.
     pub(crate) run_bytes: usize,
-    /// Learns of closed segments.
-    pub(crate) retention: Arc<RetentionQueue>,
     /// Each writer serves its own share of the logs. They run in parallel while the gate is open.
     pub(crate) writers: Vec<RunWriter>,
     pub(crate) sorter: Sorter,
@@ -84,10 +82,10 @@ impl Flusher {
     /// Runs until it is told to stop.
     pub(crate) fn run(mut self) {
         // A weak reference, because the queued logs hold memory of the arena, which holds this callback.
-        let flush_queue = Arc::downgrade(&self.flush_queue);
+        let queues = Arc::downgrade(&self.queues);
         self.arena.on_waiting(move |is_waiting| {
-            if let Some(flush_queue) = flush_queue.upgrade() {
-                flush_queue.space_wanted(is_waiting);
+            if let Some(queues) = queues.upgrade() {
+                queues.flush.space_wanted(is_waiting);
             }
         });
         let mut unflushed = Unflushed::new();
@@ -130,13 +128,13 @@ impl Flusher {
 
     /// Waits for work. Returns the sequence before which the WAL files must become free, and the new bytes. `None` when the flusher must stop.
     fn wait(&mut self, unflushed: &mut Unflushed) -> Option<(u64, usize)> {
-        let flush_queue = self.flush_queue.clone();
-        let mut state = flush_queue.state.lock();
+        let queues = self.queues.clone();
+        let mut state = queues.flush.state.lock();
         // Each round looks at all unflushed logs, so rounds are rarer if there are many.
         let for_logs = (unflushed.len() << 10).min(self.arena.limit() / 8);
         state.wake_bytes = (WAKE_RUNS * self.run_bytes).max(for_logs);
         if !state.is_due() {
-            flush_queue.wake.wait_for(&mut state, IDLE);
+            queues.flush.wake.wait_for(&mut state, IDLE);
         }
         state.check_now = false;
         for log in state.logs.drain(..) {
@@ -147,7 +145,7 @@ impl Flusher {
     }
 
     fn done(&self, before: u64) {
-        let mut state = self.flush_queue.state.lock();
+        let mut state = self.queues.flush.state.lock();
         if state.done_before < before {
             state.done_before = before;
             self.ring.wake();
@@ -160,9 +158,9 @@ impl Flusher {
     }
 
     fn pause(&self) {
-        let mut state = self.flush_queue.state.lock();
+        let mut state = self.queues.flush.state.lock();
         if !state.stop && !state.check_now {
-            self.flush_queue.wake.wait_for(&mut state, self.full_disk_pause);
+            self.queues.flush.wake.wait_for(&mut state, self.full_disk_pause);
         }
     }
 
@@ -188,13 +186,13 @@ impl Flusher {
             }
         }
         if needs_sealing {
-            self.flush_queue.state.lock().seal_before = before;
+            self.queues.flush.state.lock().seal_before = before;
         }
         self.postpone(&postponed, entries);
         self.flush_all(due, entries)?;
         self.done(before);
         // The next round empties the older WAL files, which also serves the next checkpoint. If they are empty, the rest must go.
-        if self.lacks_memory(entries) && self.flush_queue.flush_before(self.ring.pressure().active) {
+        if self.lacks_memory(entries) && self.queues.flush.flush_before(self.ring.pressure().active) {
             self.flush_all(others.into_iter().map(|log| (log.clone(), 0)).collect(), entries)?;
         }
         unflushed
@@ -224,7 +222,7 @@ impl Flusher {
         let (limit, entry_bytes) = (self.arena.limit(), entries * TAIL_ENTRY_COST);
         // The entries of the tails stay until their files are sealed. If that takes too long, producers must wait.
         if entry_bytes > limit / 16 && self.ring.pressure().live_files > 1 {
-            self.flush_queue.state.lock().checkpoint_wanted = true;
+            self.queues.checkpoint.want();
             if entry_bytes > limit / 4 {
                 return;
             }
@@ -238,29 +236,29 @@ impl Flusher {
     }
 
     fn sort(&mut self, unflushed: &Unflushed) -> io::Result<()> {
-        let (state, Some(writer)) = (&self.flush_queue.state, self.writers.first_mut()) else {
+        let (state, Some(writer)) = (&self.queues.flush.state, self.writers.first_mut()) else {
             return Ok(());
         };
         if let Some(conditions) = writer.files.sealed.conditions() {
             let next_to_flush = |id| Some(unflushed.get(&id)?.view(|view| view.flushed_end));
-            self.flush_queue.read_failures.report(conditions, &next_to_flush);
+            self.queues.flush.read_failures.report(conditions, &next_to_flush);
         }
         let is_random = self.sorter.policy.sorting == Sorting::Random;
         if self.sorter.work(unflushed, writer, &|| is_random || state.lock().is_due())? {
-            self.flush_queue.check_now();
+            self.queues.flush.check_now();
         }
         Ok(())
     }
 
     /// Leaves the segments whose records are all deleted. This needs no space on the disk.
     fn leave_segments(&mut self) {
-        let logs = std::mem::take(&mut self.flush_queue.state.lock().to_leave);
+        let logs = std::mem::take(&mut self.queues.flush.state.lock().to_leave);
         for log in logs {
             let writer = writer_of(&log, self.writers.len());
             self.writers[writer].leave_segment(&log);
             // Otherwise retention would ask again at once. Its next check does.
             if !log.is_bypassing() {
-                self.retention.remove_segments(log);
+                self.queues.retention.remove_segments(log);
             }
         }
     }
@@ -375,7 +373,7 @@ mod tests {
         ));
         let log = Arc::new(LocalLog::new(id, view, LogSettings::default(), readers));
         let writer = SegmentWriter::new(files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
-        (log, RunWriter { flush_queue: Arc::default(), files, writer, run_bytes: 1 })
+        (log, RunWriter { queues: Arc::default(), files, writer, run_bytes: 1 })
     }
 
     #[test]
@@ -401,19 +399,19 @@ mod tests {
         let root = Path::new("/logs");
         let disk = SimDisk::recording(root);
         let (log, mut writer) = log_with_a_batch(&disk, root, LOG);
-        let flush_queue = writer.flush_queue.clone();
+        let queues = writer.queues.clone();
         disk.hold_writes(&root.join("1"));
         thread::scope(|scope| {
             let run = scope.spawn(|| writer.flush_log(&log, 0, &|| Backlog::NONE));
             while !disk.holds_a_write() {
                 thread::yield_now();
             }
-            flush_queue.take_dirty();
+            queues.checkpoint.take_dirty();
             assert_eq!(log.view(|view| view.flushed_end), Offset(0));
             disk.release_writes();
             run.join().unwrap().unwrap();
         });
-        let dirty = flush_queue.take_dirty();
+        let dirty = queues.checkpoint.take_dirty();
         assert_eq!(log.view(|view| view.flushed_end), Offset(1));
         assert!(dirty.logs.contains_key(&LOG), "no checkpoint would record the new position");
         assert!(dirty.segments.contains(&(LOG, Offset(0))), "no checkpoint would sync the batch");
@@ -426,7 +424,7 @@ mod tests {
         let root = Path::new("/logs");
         let disk = SimDisk::recording(root);
         let (log, mut writer) = log_with_a_batch(&disk, root, LOG);
-        let flush_queue = writer.flush_queue.clone();
+        let queues = writer.queues.clone();
         let (tell, seen_empty) = mpsc::channel();
         disk.hold_writes(&root.join("1"));
         thread::scope(|scope| {
@@ -434,15 +432,15 @@ mod tests {
             while !disk.holds_a_write() {
                 thread::yield_now();
             }
-            flush_queue.take_dirty();
+            queues.checkpoint.take_dirty();
             // The log's lock stops the writer after it has marked the segment. The queue's lock then stops it
             // before it marks the log.
             let marks = log.view(|_| {
                 disk.release_writes();
-                while flush_queue.state.lock().dirty.segments.is_empty() {
+                while queues.checkpoint.dirty.lock().segments.is_empty() {
                     thread::yield_now();
                 }
-                flush_queue.state.lock()
+                queues.checkpoint.dirty.lock()
             });
             scope.spawn(|| {
                 while !log.view(|view| view.tail.is_empty()) {
@@ -451,9 +449,9 @@ mod tests {
                 tell.send(()).unwrap();
             });
             let is_empty = seen_empty.recv_timeout(Duration::from_millis(200)).is_ok();
-            assert!(!is_empty || marks.dirty.logs.contains_key(&LOG), "a checkpoint would miss the batch");
+            assert!(!is_empty || marks.logs.contains_key(&LOG), "a checkpoint would miss the batch");
         });
-        assert!(flush_queue.take_dirty().logs.contains_key(&LOG));
+        assert!(queues.checkpoint.take_dirty().logs.contains_key(&LOG));
     }
 
     /// A full disk at the first writer must not hide a fatal error at the second. Otherwise the flusher
@@ -491,7 +489,7 @@ mod tests {
         disk.create_dir(&root.join("1")).unwrap();
         let (log, mut writer) = log_with_a_batch(&disk, root, LOG);
         writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap();
-        let dirty = writer.flush_queue.take_dirty();
+        let dirty = writer.queues.checkpoint.take_dirty();
         assert!(dirty.root && dirty.dirs.contains(&LOG));
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     log::{LocalLog, LogView, Padding, UnsortedRest, WriteLock, note_flushed_damage},
     schedule::{Backlog, Turn},
     segment::{SegmentFiles, UnflushedBatch, needs_new_segment},
-    work_queues::FlushQueue,
+    work_queues::WorkQueues,
 };
 
 /// Runs past the page cache are this many times longer, because fewer and larger writes are cheaper there.
@@ -30,7 +30,7 @@ pub(crate) const RUN_BATCHES: usize = 1024;
 
 /// One thread's writer.
 pub(crate) struct RunWriter {
-    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) writer: SegmentWriter,
     pub(crate) run_bytes: usize,
@@ -41,13 +41,13 @@ impl RunWriter {
     pub(super) fn with_sorting_reserve(&self) -> Self {
         let files = Arc::new(self.files.permit(Some(IoPermission::UseSortingReserve)));
         let writer = SegmentWriter::new(files.clone(), self.writer.padded.clone(), self.writer.direct_min);
-        Self { flush_queue: self.flush_queue.clone(), files, writer, run_bytes: self.run_bytes }
+        Self { queues: self.queues.clone(), files, writer, run_bytes: self.run_bytes }
     }
 
     /// The settings for writing the segments of a log. The limit for the whole disk may lower `segment.bytes`.
     pub(crate) fn settings(&self, log: &LocalLog) -> LogSettings {
         let settings = log.settings();
-        LogSettings { segment_bytes: self.flush_queue.retention.segment_bytes(log, &settings), ..settings }
+        LogSettings { segment_bytes: self.queues.retention.segment_bytes(log, &settings), ..settings }
     }
 
     /// Calls [`flush_log`](Self::flush_log) for each log, without waiting at the gate.
@@ -104,10 +104,9 @@ impl RunWriter {
         // A short remainder would cost an operation of its own. A write also repeats up to a block.
         let piece = turn.as_ref().map(Turn::bytes).filter(|piece| waiting > (piece + piece / 2) as u64);
         let max_bytes = piece.map_or(run_bytes, |piece| run_bytes.min(piece - BLOCK));
-        let (files, flush_queue) = (&*self.files, &*self.flush_queue);
-        let run =
-            RunSource { writing: &writing, files, flush_queue, log, max_bytes, max_batches: RUN_BATCHES }
-                .read(before_file)?;
+        let (files, queues) = (&*self.files, &*self.queues);
+        let run = RunSource { writing: &writing, files, queues, log, max_bytes, max_batches: RUN_BATCHES }
+            .read(before_file)?;
         let appended_at = log.view(|view| view.unsorted.map_or(view.appended_at, |it| it.time));
         let batches = Vec::from_iter(run.iter().map(|BatchToFlush { entry, bytes, .. }| UnflushedBatch {
             base: entry.base,
@@ -145,9 +144,9 @@ impl RunWriter {
             return;
         }
         self.trim(log, &mut writing);
-        let removable = self.flush_queue.uncopied.removable_end(log);
+        let removable = self.queues.uncopied.removable_end(log);
         let rest = self.unsorted_from(log, removable);
-        log.state.trim_unflushed(&writing, removable, rest, || self.flush_queue.mark_changed(log));
+        log.state.trim_unflushed(&writing, removable, rest, || self.queues.checkpoint.mark_changed(log));
     }
 
     /// The unsorted records of a log without the batches before `start`, and their first offset.
@@ -209,9 +208,10 @@ impl RunWriter {
         while let Some(first) = batches.first() {
             let active = self.segment_for(log, &settings, first, writing)?;
             let (written, reached) = self.writer.append(log, &active, &settings, batches, mode, writing)?;
-            self.flush_queue.mark_written(log.id(), active.base);
-            log.state
-                .flush(writing, batches[written - 1].next, reached, || self.flush_queue.mark_changed(log));
+            self.queues.checkpoint.mark_written(log.id(), active.base);
+            log.state.flush(writing, batches[written - 1].next, reached, || {
+                self.queues.checkpoint.mark_changed(log)
+            });
             batches = &batches[written..];
         }
         Ok(())
@@ -227,11 +227,11 @@ impl RunWriter {
                 appended => appended?,
             };
             match index.entries {
-                0 => self.flush_queue.mark_created(log.id(), index.base, false),
-                _ => self.flush_queue.mark_written(log.id(), index.base),
+                0 => self.queues.checkpoint.mark_created(log.id(), index.base, false),
+                _ => self.queues.checkpoint.mark_written(log.id(), index.base),
             }
             log.state.publish_index(writing, longer);
-            self.flush_queue.mark_changed(log);
+            self.queues.checkpoint.mark_changed(log);
         }
         Ok(())
     }
@@ -265,16 +265,16 @@ impl RunWriter {
             if let Some(closed) = closed {
                 closed.publish(&closing);
             }
-            self.flush_queue.mark_written(log.id(), closing.base);
+            self.queues.checkpoint.mark_written(log.id(), closing.base);
         }
         if let Err(error) = self.files.create(log.id(), base) {
             // The next segment may begin at a later offset. A start would then look for the records in between here.
             return self.files.remove(log.id(), base, &mut drop).and(Err(error));
         }
-        self.flush_queue.mark_created(log.id(), base, active.is_none());
+        self.queues.checkpoint.mark_created(log.id(), base, active.is_none());
         let fresh = ActiveSegment::empty(base);
         log.state.roll(writing, fresh);
-        self.flush_queue.mark_changed(log);
+        self.queues.checkpoint.mark_changed(log);
         Ok(fresh)
     }
 }

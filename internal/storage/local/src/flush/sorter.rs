@@ -218,7 +218,7 @@ impl Sorter {
         }
         // The next window may have only live records, so the limit must ask for it again.
         if self.window.logs.is_empty() && self.files.sealed.space.is_wanted.swap(false, Ordering::AcqRel) {
-            writer.flush_queue.retention.check_disk();
+            writer.queues.retention.check_disk();
         }
         Ok(has_time)
     }
@@ -234,7 +234,7 @@ impl Sorter {
     fn next_window(&self, logs: &Unflushed, writer: &RunWriter) -> Window {
         // Segments need the settings of their topic, which come a moment after the start.
         let known = logs.values().filter(|log| log.has_settings());
-        let (failures, now) = (&writer.flush_queue.read_failures, self.files.sealed.now());
+        let (failures, now) = (&writer.queues.flush.read_failures, self.files.sealed.now());
         let known = known.filter(|log| !failures.is_paused(log.id(), log.view(|view| view.flushed_end), now));
         let postponed = Vec::from_iter(
             known.filter_map(|log| log.view(|view| view.is_postponed().then_some((log, view.unsorted)))),
@@ -251,7 +251,7 @@ impl Sorter {
                 Some(it) if it.first_file < window.end => window.logs.push(log.clone()),
                 None if may_flush_tails => window.logs.push(log.clone()),
                 None if !self.decision.postpones && !self.load.is_full => {
-                    writer.flush_queue.want_checkpoint(log)
+                    writer.queues.checkpoint.want_with(log)
                 }
                 _ => {}
             }
@@ -292,7 +292,7 @@ impl Sorter {
     ) -> io::Result<usize> {
         if log.view(|view| view.log_start > view.flushed_end) {
             writer.leave_segment(log);
-            writer.flush_queue.retention.remove_segments(log.clone());
+            writer.queues.retention.remove_segments(log.clone());
         }
         // A quiet log is sorted at once. Otherwise it would keep the files between its batches.
         let is_quiet = log.view(|view| view.unflushed_bytes() < self.policy.file_len / 512);

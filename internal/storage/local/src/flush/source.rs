@@ -19,7 +19,7 @@ use ottla_storage_files::{
 use crate::{
     log::{LocalLog, TailEntry, WriteLock, fill_run, open_run, read_batch, read_blocks, wal_file_name},
     segment::SegmentFiles,
-    work_queues::{FlushQueue, Unreadable},
+    work_queues::{Unreadable, WorkQueues},
 };
 
 /// The bytes of a batch's base offset, length, leader epoch and magic byte.
@@ -34,7 +34,7 @@ pub(super) struct BatchToFlush {
 pub(super) struct RunSource<'a> {
     pub(super) writing: &'a WriteLock<'a>,
     pub(super) files: &'a SegmentFiles,
-    pub(super) flush_queue: &'a FlushQueue,
+    pub(super) queues: &'a WorkQueues,
     pub(super) log: &'a Arc<LocalLog>,
     /// Only a run of one batch is longer.
     pub(super) max_bytes: usize,
@@ -54,7 +54,7 @@ impl RunSource<'_> {
             None => return Ok(Vec::new()),
         };
         self.log.state.release_sealed_before(self.writing, first.file);
-        self.flush_queue.mark_changed(self.log);
+        self.queues.checkpoint.mark_changed(self.log);
         let all = [first].into_iter().chain(batches.map_while(Result::ok));
         let mut wanted = all.take_while(|batch| batch.file < before_file).map(Ok);
         open_run(self.files, &mut wanted, self.max_bytes)
@@ -69,7 +69,7 @@ impl RunSource<'_> {
             // Only a sealed file can be kept, so no batch of the ring counts as lost.
             self.fail(base, &Unreadable { file: wal_file_name(number), error, is_loss: false });
             self.log.state.postpone(|it| it.base <= base);
-            self.flush_queue.want_sealing();
+            self.queues.flush.want_sealing();
             Vec::new()
         })
     }
@@ -111,7 +111,7 @@ impl RunSource<'_> {
 
     /// Returns whether the batch at this offset counts as lost.
     fn fail(&self, offset: Offset, why: &Unreadable) -> bool {
-        self.flush_queue.read_failures.add(self.log.id(), offset, why, self.files.sealed.now())
+        self.queues.flush.read_failures.add(self.log.id(), offset, why, self.files.sealed.now())
     }
 
     /// Returns the remains of the batch if it counts as lost.

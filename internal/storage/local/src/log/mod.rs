@@ -24,7 +24,7 @@ use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
     OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Tiering, Tiers, TimeQuery,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::{
     damage::{DamagedFile, DamagedRange, ENTRIES_MAX, KnownDamage, WAL_FILES, wal_file_name},
@@ -293,4 +293,21 @@ impl Log for LocalLog {
 }
 
 /// The logs of a store.
-pub(crate) type Logs = Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>;
+#[derive(Clone, Default)]
+pub(crate) struct Logs(Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>);
+
+impl Logs {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<LogId, Arc<LocalLog>>> {
+        self.0.lock()
+    }
+
+    /// Includes the deleted logs whose files are not removed yet.
+    pub(crate) fn all(&self) -> Vec<Arc<LocalLog>> {
+        self.lock().values().cloned().collect()
+    }
+
+    /// The log with this id, unless it is deleted.
+    pub(crate) fn live(&self, id: LogId) -> Option<Arc<LocalLog>> {
+        self.lock().get(&id).filter(|log| !log.is_deleted()).cloned()
+    }
+}

@@ -3,20 +3,13 @@
 //! It has its own thread, because deleting files can take long. The keeper must meanwhile prepare WAL files.
 //! Otherwise, deleting a topic with many partitions would stall all producers.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    io,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
-use ottla_records::LogId;
-use ottla_storage::{Disk, DiskFile, Log};
+use ottla_storage::{DiskFile, Log};
 use ottla_storage_files::{disk::is_full, faults::Faults};
-use parking_lot::Mutex;
 
 use super::freeing::Freeing;
-use crate::{log::LocalLog, schedule::Backlog, segment::SegmentFiles, wal::Ring, work_queues::Removals};
+use crate::{log::Logs, schedule::Backlog, segment::SegmentFiles, wal::Ring, work_queues::Removals};
 
 /// With this many bytes left to free, space is more urgent than disk time.
 const URGENT_BYTES: u64 = 2 << 30;
@@ -27,9 +20,8 @@ const LOGS_AT_ONCE: usize = 64;
 
 /// The remover thread.
 pub(crate) struct Remover {
-    pub(crate) disk: Arc<dyn Disk>,
     pub(crate) files: Arc<SegmentFiles>,
-    pub(crate) logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
+    pub(crate) logs: Logs,
     pub(crate) removals: Arc<Removals>,
     pub(crate) ring: Arc<Ring>,
     pub(crate) faults: Faults,
@@ -158,7 +150,7 @@ impl Remover {
             self.removals.state.lock().unfreed_bytes = self.freeing.bytes();
             self.logs.lock().remove(&log.id());
         }
-        self.disk.sync_dir(self.files.root())?;
+        self.files.disk().sync_dir(self.files.root())?;
         let mut state = self.removals.state.lock();
         state.logs.drain(..logs.len());
         state.gone.extend(logs.iter().map(|log| log.id()));
@@ -180,15 +172,15 @@ mod tests {
         thread,
     };
 
-    use ottla_records::Offset;
-    use ottla_storage::{Access, FileKind, LogSettings, ManualClock, SeededRandom};
+    use ottla_records::{LogId, Offset};
+    use ottla_storage::{Access, Disk, FileKind, LogSettings, ManualClock, SeededRandom};
     use ottla_storage_files::segment::Part;
     use ottla_testing_internal::SimDisk;
 
     use super::*;
     use crate::{
         closing_file::ClosingFile,
-        log::{LogView, Readers},
+        log::{LocalLog, LogView, Readers},
         wal::RingLengths,
         work_queues::removals::SPACE_PAUSES,
     };
@@ -209,8 +201,7 @@ mod tests {
         );
         Remover {
             files: Arc::new(SegmentFiles::new(disk.clone(), "/data/logs".into(), NonZeroUsize::MIN)),
-            disk,
-            logs: Arc::default(),
+            logs: Logs::default(),
             removals: Arc::default(),
             ring: Arc::new(ring),
             faults: Faults::new(Arc::new(|_| {})),
@@ -224,7 +215,7 @@ mod tests {
         let mut remover = remover();
         for number in 0..300 {
             let path = Path::new("/data").join(number.to_string());
-            remover.add(remover.disk.open(&path, Access::CreateNew, FileKind::Cached).unwrap());
+            remover.add(remover.files.disk().open(&path, Access::CreateNew, FileKind::Cached).unwrap());
             assert!(!remover.freeing.is_full(1) && !remover.freeing.is_empty());
         }
     }
@@ -238,8 +229,11 @@ mod tests {
             (100, true, (false, SPACE_PAUSES)),
         ] {
             let mut remover = remover();
-            let file =
-                remover.disk.open(Path::new("/data/old"), Access::CreateNew, FileKind::Cached).unwrap();
+            let file = remover
+                .files
+                .disk()
+                .open(Path::new("/data/old"), Access::CreateNew, FileKind::Cached)
+                .unwrap();
             file.set_len(100).unwrap();
             let (removals, open, _reader) =
                 (remover.removals.clone(), Arc::downgrade(&file), is_read.then(|| file.clone()));

@@ -11,7 +11,7 @@ mod start;
 mod storage;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicI64, Ordering},
@@ -39,12 +39,12 @@ pub use self::{
 use crate::{
     bucket::RemoteFiles,
     commit::{Control, LocalAppender, WalInbox},
-    log::{LocalLog, LogView, Readers},
+    log::{LocalLog, LogView, Logs, Readers},
     maintenance::{OtherFiles, Pacer, ScrubState},
     recovery::RecoveryError,
     space::Space,
     wal::{Arena, Ring},
-    work_queues::{FlushQueue, Removals, RetentionQueue},
+    work_queues::WorkQueues,
 };
 
 /// The environment of a store, which tests can replace.
@@ -65,9 +65,7 @@ pub struct LogStore {
     markers: LocalAppender,
     pub(crate) inbox: Arc<WalInbox>,
     pub(crate) readers: Arc<Readers>,
-    pub(crate) flush_queue: Arc<FlushQueue>,
-    pub(crate) removals: Arc<Removals>,
-    retention: Arc<RetentionQueue>,
+    pub(crate) queues: Arc<WorkQueues>,
     pacer: Arc<Pacer>,
     pub(crate) scrub: Arc<ScrubState>,
     remote: Option<Arc<RemoteFiles>>,
@@ -78,7 +76,7 @@ pub struct LogStore {
     conditions: Conditions,
     time: Arc<TimeJudge>,
     /// The logs that were recovered or opened.
-    pub(crate) logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
+    pub(crate) logs: Logs,
     /// Logs that exist on the disk but were not recovered.
     unknown: Arc<HashSet<LogId>>,
     epoch: LeaderEpoch,
@@ -211,7 +209,7 @@ impl LogStore {
         log.delete();
         let (done, forgotten) = oneshot::channel();
         self.inbox.send(Control::Forget { log: log.clone(), done });
-        let (removals, log) = (self.removals.clone(), log.clone());
+        let (removals, log) = (self.queues.removals.clone(), log.clone());
         async move {
             if forgotten.await.is_err() {
                 return Err(StorageError::Failed("the store was shut down".into()));
@@ -270,13 +268,13 @@ impl LogStore {
             self.inbox.send(Control::LogStart { log: log.clone(), offset, done });
             moved
         });
-        let (log, retention) = (log.clone(), self.retention.clone());
+        let (log, queues) = (log.clone(), self.queues.clone());
         async move {
             if let Some(moved) = moved {
                 let stopped = |_| AppendError::Failed("the store was shut down".into());
                 moved.await.map_err(stopped)??;
                 log_deletion(&log.name(), bounds.log_start..log.bounds().log_start, "a client's request");
-                retention.remove_segments(log.clone());
+                queues.retention.remove_segments(log.clone());
             }
             Ok(log.bounds().log_start)
         }
@@ -295,14 +293,14 @@ impl LogStore {
         join(threads.cleaners.drain(..));
         self.inbox.send(Control::Stop);
         join(threads.wal.take());
-        self.retention.stop();
+        self.queues.retention.stop();
         join(threads.retention.take());
-        self.flush_queue.stop();
+        self.queues.flush.stop();
         join(threads.flusher.take());
         self.stop.store(true, Ordering::Release);
         self.ring.stop();
         join(threads.keeper.take());
-        self.removals.stop();
+        self.queues.removals.stop();
         join(threads.remover.take());
         self.readers.stop();
         join(threads.readers.drain(..));

@@ -33,7 +33,7 @@ use crate::{
         ActiveFile, Bypass, BypassThreads, DurableEnd, LocalAppender, Sequencer, Spacing, WalInbox, WalWriter,
     },
     flush::{Flusher, PaddedLogs, Policy, RunWriter, SegmentWriter, Sorter},
-    log::{LocalLog, LogView, Readers},
+    log::{LocalLog, LogView, Logs, Readers},
     maintenance::{
         Cleaner, CleanerTeam, DiskLimit, Eviction, Freeing, Pacer, Remover, Retention, ScrubState, Scrubber,
     },
@@ -42,7 +42,7 @@ use crate::{
     segment::SegmentFiles,
     space::{DiskUsage, WatchedDisk},
     wal::{Arena, Piece, Ring, RingLengths, has_several_file_systems},
-    work_queues::{Dirty, FlushQueue, RetentionSchedule},
+    work_queues::{Dirty, RetentionSchedule, WorkQueues},
 };
 
 impl LogStore {
@@ -133,10 +133,10 @@ impl LogStore {
             next.insert(id, view.high_watermark);
             let log = Arc::new(LocalLog::new(id, *view, LogSettings::default(), self.readers.clone()));
             if log.view(|view| view.flushed_end < view.high_watermark) && log.queue() {
-                self.flush_queue.push(log.clone());
+                self.queues.flush.push(log.clone());
             }
             if behind.contains(&id) {
-                self.flush_queue.mark_changed(&log);
+                self.queues.checkpoint.mark_changed(&log);
             }
             opened.insert(id, log);
         }
@@ -178,7 +178,7 @@ impl Start<'_> {
     ) -> Result<(LogStore, Arc<DurableEnd>), OpenError> {
         let Self { root, options, files, .. } = self;
         let arena = Arena::new(options.arena_bytes);
-        let (flush_queue, inbox) = (Arc::new(FlushQueue::default()), Arc::new(WalInbox::default()));
+        let (queues, inbox) = (Arc::new(WorkQueues::default()), Arc::new(WalInbox::default()));
         let ring = Arc::new(self.ring(&mut recovered.wal, &inbox));
         let durable_end = DurableEnd::open(files.disk().clone(), root, recovered.wal.next_lsn)
             .map_err(io_error(&root.join(WAL_MARK)))?;
@@ -187,12 +187,11 @@ impl Start<'_> {
         let store = LogStore {
             readers: Arc::new(readers.sized_for(options.arena_bytes)),
             markers: LocalAppender::new(arena.clone(), inbox.clone(), usize::MAX).0,
-            retention: flush_queue.retention.clone(),
             pacer: Arc::new(Pacer::new(time.clone())),
             remote,
             arena,
             inbox,
-            flush_queue,
+            queues,
             scrub,
             ring,
             faults,
@@ -203,9 +202,8 @@ impl Start<'_> {
             replayed: recovered.replayed,
             max_batch: options.max_batch,
             producer_max_age_ms: Arc::new(millis(options.producer_expiration).into()),
-            removals: Arc::default(),
             stop: Arc::default(),
-            logs: Arc::default(),
+            logs: Logs::default(),
             metrics: Arc::default(),
             threads: Default::default(),
         };
@@ -227,11 +225,10 @@ impl Start<'_> {
     }
 
     fn run_writers(&self, store: &LogStore) -> impl Fn() -> RunWriter + use<> {
-        let (flush_queue, files, padded) =
-            (store.flush_queue.clone(), self.files.clone(), self.padded.clone());
+        let (queues, files, padded) = (store.queues.clone(), self.files.clone(), self.padded.clone());
         let &Options { run_bytes, direct_min_bytes, .. } = self.options;
         move || RunWriter {
-            flush_queue: flush_queue.clone(),
+            queues: queues.clone(),
             files: files.clone(),
             writer: SegmentWriter::new(files.clone(), padded.clone(), direct_min_bytes as u64),
             run_bytes,
@@ -263,7 +260,7 @@ impl Start<'_> {
             spacing: Spacing::default(),
             head: Piece::standalone(BLOCK),
             clock: store.time.clone(),
-            flush_queue: store.flush_queue.clone(),
+            queues: store.queues.clone(),
             faults: store.faults.clone(),
             sequencer,
             next_lsn: wal.next_lsn,
@@ -291,13 +288,12 @@ impl Start<'_> {
         Flusher {
             sorter: Sorter::new(self.files.clone(), store.ring.clone(), self.random.clone(), policy),
             gate: self.files.gate.clone(),
-            flush_queue: store.flush_queue.clone(),
+            queues: store.queues.clone(),
             arena: store.arena.clone(),
             ring: store.ring.clone(),
             faults: store.faults.clone(),
             clock: store.time.clone(),
             full_disk_pause: self.options.full_disk_pause,
-            retention: store.retention.clone(),
             run_bytes: self.options.run_bytes,
             writers: repeat_with(self.run_writers(store)).take(self.options.writers.max(1)).collect(),
         }
@@ -330,11 +326,11 @@ impl Start<'_> {
         deleted_logs: DeletedLogs,
     ) -> Keeper {
         let Self { root, options, files, .. } = self;
-        let LogStore { arena, inbox, retention, .. } = store;
+        let LogStore { arena, inbox, .. } = store;
         let checks_disk = options.retention_disk_percent.is_some() || store.remote.is_some();
         Keeper {
             files: files.clone(),
-            flush_queue: store.flush_queue.clone(),
+            queues: store.queues.clone(),
             backup_hold: BackupHold::new(files.disk().clone(), root.join("wal")),
             seals_all: options.sorting.seals_all(),
             clock_file,
@@ -344,7 +340,6 @@ impl Start<'_> {
             scrub: store.scrub.clone(),
             ring: store.ring.clone(),
             inbox: inbox.clone(),
-            removals: store.removals.clone(),
             clock: store.time.clone(),
             faults: store.faults.clone(),
             stop: store.stop.clone(),
@@ -353,7 +348,7 @@ impl Start<'_> {
                 checkpoints,
                 files: files.clone(),
 
-                flush_queue: store.flush_queue.clone(),
+                queues: store.queues.clone(),
                 inbox: inbox.clone(),
                 logs: store.logs.clone(),
                 unknown: store.unknown.clone(),
@@ -361,7 +356,7 @@ impl Start<'_> {
                 unsaved: Dirty::default(),
                 changed_logs: 0,
             },
-            retention: RetentionSchedule::new(retention.clone(), options.retention_interval, checks_disk),
+            retention_schedule: RetentionSchedule::new(options.retention_interval, checks_disk),
             deleted_logs,
             memory: MemoryKeeper::new(arena.clone(), inbox.clone(), store.producer_max_age_ms.clone()),
         }
@@ -378,8 +373,7 @@ impl Start<'_> {
             files: self.files.clone(),
             readers: store.readers.clone(),
             writer: self.run_writers(store)(),
-            removals: store.removals.clone(),
-            retention: store.retention.clone(),
+            queues: store.queues.clone(),
             arena: store.arena.clone(),
             closed_at: HashMap::new(),
             pass_began: Duration::ZERO,
@@ -397,12 +391,10 @@ impl Start<'_> {
             disk_limit: percent.map(limit),
             eviction: store.remote.clone().map(|remote| Eviction::new(remote, percent)),
             conditions: store.conditions.clone(),
-            queue: store.retention.clone(),
             logs: store.logs.clone(),
             readers: store.readers.clone(),
             inbox: store.inbox.clone(),
-            flush_queue: store.flush_queue.clone(),
-            removals: store.removals.clone(),
+            queues: store.queues.clone(),
             faults: store.faults.clone(),
             cleaner,
             time: store.time.clone(),
@@ -411,10 +403,9 @@ impl Start<'_> {
 
     fn remover(&self, store: &LogStore) -> Remover {
         Remover {
-            disk: self.files.disk().clone(),
             files: self.files.clone(),
             logs: store.logs.clone(),
-            removals: store.removals.clone(),
+            removals: store.queues.removals.clone(),
             ring: store.ring.clone(),
             faults: store.faults.clone(),
             freeing: Freeing::default(),

@@ -34,6 +34,8 @@ struct State {
     segment_sizes: Option<SegmentSizes>,
     /// `None` without a bucket.
     tiered: Option<TieredGrowth>,
+    /// Whether eviction waits for a base in the bucket.
+    base_wanted: bool,
     stopped: bool,
 }
 
@@ -114,6 +116,21 @@ impl RetentionQueue {
         self.wake.notify_one();
     }
 
+    /// Requests a base in the bucket.
+    pub(crate) fn want_base(&self) {
+        self.state.lock().base_wanted = true;
+    }
+
+    pub(crate) fn is_base_wanted(&self) -> bool {
+        self.state.lock().base_wanted
+    }
+
+    /// Ends the request for a base.
+    pub(crate) fn base_confirmed(&self) {
+        self.state.lock().base_wanted = false;
+        self.check_disk();
+    }
+
     /// Stops the thread after its current work.
     pub(crate) fn stop(&self) {
         self.state.lock().stopped = true;
@@ -154,7 +171,6 @@ impl RetentionQueue {
 
 /// Decides when the retention thread has work.
 pub(crate) struct RetentionSchedule {
-    pub(crate) queue: Arc<RetentionQueue>,
     interval: Duration,
     last: Duration,
     /// Whether there is a limit for the whole disk, or a bucket.
@@ -164,19 +180,19 @@ pub(crate) struct RetentionSchedule {
 
 impl RetentionSchedule {
     /// Requests a check of all logs once in each `interval`.
-    pub(crate) fn new(queue: Arc<RetentionQueue>, interval: Duration, watches_disk: bool) -> Self {
-        Self { queue, interval, last: Duration::ZERO, watches_disk, last_disk: Duration::ZERO }
+    pub(crate) fn new(interval: Duration, watches_disk: bool) -> Self {
+        Self { interval, last: Duration::ZERO, watches_disk, last_disk: Duration::ZERO }
     }
 
     /// Requests the checks that are due at `now`.
-    pub(crate) fn run(&mut self, now: Duration) {
+    pub(crate) fn run(&mut self, queue: &RetentionQueue, now: Duration) {
         if now >= self.last + self.interval {
             self.last = now;
-            self.queue.check_all();
+            queue.check_all();
         }
         if self.watches_disk && now >= self.last_disk + DISK_INTERVAL {
             self.last_disk = now;
-            self.queue.check_disk();
+            queue.check_disk();
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::{
     collections::HashMap,
-    fmt, mem,
+    mem,
     ops::Range,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
@@ -101,12 +101,6 @@ impl Uncopied {
         if let Some(tails) = changes.tails.upgrade() {
             tails.lock().starts.entry(log).and_modify(|start| *start = offset.max(*start)).or_insert(offset);
         }
-    }
-}
-
-impl fmt::Debug for Uncopied {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Uncopied").finish_non_exhaustive()
     }
 }
 

@@ -49,7 +49,7 @@ use crate::{
     schedule::{Backlog, Turn},
     segment::SegmentFiles,
     wal::Arena,
-    work_queues::{Removals, RetentionQueue},
+    work_queues::WorkQueues,
 };
 
 /// The longest pause while a log waits for a checkpoint.
@@ -90,8 +90,7 @@ pub(crate) struct Cleaner {
     pub(crate) readers: Arc<Readers>,
     /// Moves the records of quiet logs into segments.
     pub(crate) writer: RunWriter,
-    pub(crate) removals: Arc<Removals>,
-    pub(crate) retention: Arc<RetentionQueue>,
+    pub(crate) queues: Arc<WorkQueues>,
     /// Lends the memory of a round.
     pub(crate) arena: Arena,
     /// When `max.compaction.lag.ms` last closed a segment of each log.
@@ -186,7 +185,7 @@ impl Cleaner {
         Ok(match plan.need.clone() {
             CompactionNeed::Nothing => Duration::MAX,
             CompactionNeed::MoreSegments => {
-                self.writer.flush_queue.want_checkpoint(log);
+                self.queues.checkpoint.want_with(log);
                 CHECKPOINT_PAUSE
             }
             CompactionNeed::Round(dirty) => {

@@ -119,6 +119,7 @@ impl<'a> Output<'a> {
     fn count_copy(&self) {
         let files = [&self.batches, &self.offsets, &self.times];
         self.cleaner
+            .queues
             .removals
             .set_copy_bytes(self.log, files.iter().map(|it| it.written + it.pending.len() as u64).sum());
     }
@@ -161,10 +162,10 @@ impl NewFile {
     }
 }
 
-fn check_space(Cleaner { files, removals, pacer, number, .. }: &Cleaner) -> Result<(), CleanError> {
+fn check_space(Cleaner { files, queues, pacer, number, .. }: &Cleaner) -> Result<(), CleanError> {
     let wanted = |size| cleaner_free_min(size, number.is_none());
     let space = || files.disk().space(files.root());
-    if !removals.make_space(wanted, || pacer.sleep(SPACE_PAUSE), space)? {
+    if !queues.removals.make_space(wanted, || pacer.sleep(SPACE_PAUSE), space)? {
         return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment").into());
     }
     Ok(())

@@ -60,7 +60,7 @@ impl Cleaner {
         let cleanable = Cleanable::new(
             &compaction,
             now,
-            self.writer.flush_queue.uncopied.unheld_end(log.id(), settings.cleanable_end(last_stable)),
+            self.queues.uncopied.unheld_end(log.id(), settings.cleanable_end(last_stable)),
             segments.iter().map(Closed::summary),
             |at| self.readers.segment_time(log, &segments[at].segment),
             |at| self.readers.first_time(log, &segments[at].segment),

@@ -28,7 +28,7 @@ impl Cleaner {
     ) -> Result<u64, CleanError> {
         let log = lease.log();
         let replaced = self.commit(lease, base, written);
-        self.removals.set_copy_bytes(log.id(), 0);
+        self.queues.removals.set_copy_bytes(log.id(), 0);
         replaced
     }
 
@@ -39,7 +39,7 @@ impl Cleaner {
         written: Result<Replacement, CleanError>,
     ) -> Result<u64, CleanError> {
         let log = lease.log();
-        let Self { files, faults, retention, .. } = self;
+        let Self { files, faults, queues, .. } = self;
         let prepared = written.and_then(|(old, new)| Ok((self.claim(lease, &old)?, old, new)));
         // If the new files stay, the next attempt or the next start removes them.
         let (open, old, new) = prepared.inspect_err(|_| drop(swap::discard(files, log.id(), base)))?;
@@ -54,14 +54,14 @@ impl Cleaner {
             if is_full(error) {
                 drop(swap::discard(files, log.id(), base));
                 log.state.end_swap(lease);
-                retention.remove_segments(Arc::clone(log));
+                queues.retention.remove_segments(Arc::clone(log));
             } else {
                 fail(error);
             }
         })?;
         self.swap(lease, old, open, new).inspect_err(fail)?;
         log.state.end_swap(lease);
-        retention.remove_segments(Arc::clone(log));
+        queues.retention.remove_segments(Arc::clone(log));
         Ok(len)
     }
 
@@ -92,13 +92,13 @@ impl Cleaner {
         new: Segment,
     ) -> io::Result<()> {
         let log = lease.log();
-        let (Self { files, removals, writer, .. }, base) = (self, new.base());
+        let (Self { files, queues, .. }, base) = (self, new.base());
         old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
         swap::move_in(files, log.id(), base)?;
         log.state.replace(lease, &log.write_lock(), old.len(), new);
-        writer.flush_queue.mark_changed(log);
+        queues.checkpoint.mark_changed(log);
         swap::finish(files, log.id(), base, old.into_iter().skip(1).map(|segment| segment.base()))?;
-        removals.free(open.into_iter().flatten().map(|(_, file)| file));
+        queues.removals.free(open.into_iter().flatten().map(|(_, file)| file));
         Ok(())
     }
 }

@@ -25,7 +25,7 @@ use crate::{
     segment::SegmentFiles,
     space::{DiskUsage, Levels, SegmentSizes},
     wal::SealedSpace,
-    work_queues::{Removals, RetentionQueue, disk_bytes, is_expendable},
+    work_queues::{WorkQueues, disk_bytes, is_expendable},
 };
 
 /// How long a file system may take to report freed space. btrfs waits for its next commit.
@@ -109,15 +109,14 @@ impl DiskLimit {
         Self { files, percent, clock, conditions, recent: None }
     }
 
-    /// Chooses the segments that must go, and tells `queue` how the logs may grow until the next check. `evictable_bytes`
+    /// Chooses the segments that must go, and tells retention's queue how the logs may grow until the next check. `evictable_bytes`
     /// count as free, so that a slow bucket costs the other logs no records.
     pub(super) fn check(
         &mut self,
         mut logs: Vec<Arc<LocalLog>>,
         evictable_bytes: u64,
         readers: &Readers,
-        removals: &Removals,
-        queue: &RetentionQueue,
+        WorkQueues { removals, retention, .. }: &WorkQueues,
     ) -> io::Result<Vec<ExpendableLog>> {
         // The oldest segment may belong to a topic that the broker has not opened yet.
         let knows_all = logs.iter().all(|log| log.is_deleted() || log.has_settings());
@@ -154,7 +153,7 @@ impl DiskLimit {
         sealed.space.is_wanted.store(expected.min(limit - step) + dead > limit, Ordering::Release);
         let space = limit.saturating_sub(expected.saturating_sub(bytes.expendable)).max(newest);
         let sizes = SegmentSizes::new(space, logs.len(), disk.inodes(root).map(|(_, all)| all));
-        queue.limit_growth(step, knows_all.then_some(sizes));
+        retention.limit_growth(step, knows_all.then_some(sizes));
         if !knows_all {
             return Ok(Vec::new());
         }

@@ -111,20 +111,24 @@ impl Retention {
     }
 
     fn check_tiered_logs(&mut self, eviction: &mut Eviction, left: &mut Unevicted) -> io::Result<()> {
-        let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
+        let mut logs = self.logs.all();
         logs.retain(|log| !log.is_deleted() && log.tiering().is_some_and(|it| !it.is_paused));
         let files = self.cleaner.files.clone();
-        let freeing = self.removals.temporary_bytes();
+        let freeing = self.queues.removals.temporary_bytes();
         let plan = DiskUsage::of(files.disk().space(files.root())?).eviction(eviction.percent, freeing);
         let segment_bytes = self.keep_active_segments_small(&logs, &plan);
-        self.queue.limit_tiered_growth(TieredGrowth { step_bytes: plan.step_bytes, segment_bytes });
+        self.queues
+            .retention
+            .limit_tiered_growth(TieredGrowth { step_bytes: plan.step_bytes, segment_bytes });
 
         let mut excess = plan.excess;
         let (mut waiting, mut result) = (Waiting::default(), Ok(()));
         for Candidate { log, segment, exceeds_local_retention, .. } in self.candidates(&logs) {
             let (bytes, is_due) = (disk_bytes(&segment), exceeds_local_retention || excess > 0);
-            let evicted = match (segment.is_copied(), is_due && !self.queue.is_stopped()) {
-                (true, true) => eviction.remote.evict(&files, &self.removals, log, slice::from_ref(&segment)),
+            let evicted = match (segment.is_copied(), is_due && !self.queues.retention.is_stopped()) {
+                (true, true) => {
+                    eviction.remote.evict(&files, &self.queues.removals, log, slice::from_ref(&segment))
+                }
                 (true, false) => continue,
                 (false, _) => Ok(0),
             };
@@ -140,10 +144,10 @@ impl Retention {
             }
         }
         if eviction.requests_base(waiting, plan.waiting_max, self.time.monotonic()) {
-            self.flush_queue.want_base();
+            self.queues.retention.want_base();
         }
-        if !logs.is_empty() && self.removals.temporary_bytes() > plan.temporary_max {
-            self.removals.hurry();
+        if !logs.is_empty() && self.queues.removals.temporary_bytes() > plan.temporary_max {
+            self.queues.removals.hurry();
         }
         left.waiting_bytes = waiting.bytes;
         left.needs_sorting =

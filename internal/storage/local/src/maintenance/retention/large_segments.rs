@@ -52,7 +52,7 @@ impl Retention {
                     large.segment.set_indivisible();
                 }
             }
-            self.queue.check_disk();
+            self.queues.retention.check_disk();
         }
     }
 
@@ -74,7 +74,7 @@ impl Retention {
                 return Err(CleanError::LogChanged);
             }
             pauses.next().ok_or(io::Error::from(ErrorKind::TimedOut))?;
-            self.flush_queue.want_checkpoint(log);
+            self.queues.checkpoint.want_with(log);
             self.cleaner.pacer.sleep(CHECKPOINT_PAUSE)?;
         }
         // A cleaned segment must have no records that may still be aborted.

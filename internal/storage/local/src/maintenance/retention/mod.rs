@@ -42,7 +42,7 @@ use crate::{
     log::{LocalLog, LogView, Logs, Readers, UnsortedRest},
     schedule::Backlog,
     segment::Segment,
-    work_queues::{FlushQueue, Removals, RetentionQueue, Work},
+    work_queues::{Work, WorkQueues},
 };
 
 const SETTING: &str = "log.retention.disk.percent";
@@ -56,12 +56,10 @@ const DAY_MS: i64 = 86_400_000;
 
 /// The retention thread.
 pub(crate) struct Retention {
-    pub(crate) queue: Arc<RetentionQueue>,
     pub(crate) logs: Logs,
     pub(crate) readers: Arc<Readers>,
     pub(crate) inbox: Arc<WalInbox>,
-    pub(crate) flush_queue: Arc<FlushQueue>,
-    pub(crate) removals: Arc<Removals>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) faults: Faults,
     pub(crate) conditions: Conditions,
     /// Shortens large segments. Its writer moves the records of quiet logs into segments.
@@ -86,15 +84,12 @@ struct LogStartMove {
 impl Retention {
     /// Runs until it is told to stop, or until the store fails.
     pub(crate) fn run(mut self) {
-        while let Some(work) = self.queue.wait() {
+        while let Some(work) = self.queues.retention.wait() {
             if self.faults.first().is_some() {
                 return;
             }
             match work {
-                Work::All => {
-                    let logs = self.logs.lock().values().cloned().collect();
-                    self.delete_expired(logs);
-                }
+                Work::All => self.delete_expired(self.logs.all()),
                 Work::Remove(logs) => {
                     logs.into_iter().for_each(|log| self.remove_deleted(log));
                     self.check_disk_if_due(&mut Vec::new());
@@ -108,7 +103,7 @@ impl Retention {
     fn delete_expired(&mut self, logs: Vec<Arc<LocalLog>>) {
         let (mut moves, mut failing) = (Vec::new(), Vec::new());
         for log in logs.into_iter().filter(|log| !log.is_deleted()) {
-            if self.queue.is_stopped() {
+            if self.queues.retention.is_stopped() {
                 break;
             }
             self.check_disk_if_due(&mut moves);
@@ -228,7 +223,7 @@ impl Retention {
 
     /// Keeps other work from delaying the limit for the whole disk. The pending moves come first, because they free space.
     fn check_disk_if_due(&mut self, pending: &mut Vec<LogStartMove>) {
-        if self.queue.take_disk_check() {
+        if self.queues.retention.take_disk_check() {
             self.finish(std::mem::take(pending));
             self.check_disk();
         }
@@ -242,12 +237,13 @@ impl Retention {
 
     /// Deletes the oldest segments of all logs until the disk holds less than its limit.
     fn keep_disk_below_limit(&mut self, evictable_bytes: u64) {
-        let Some(limit) = &mut self.disk_limit else { return self.queue.limit_growth(u64::MAX, None) };
-        let logs = self.logs.lock().values().cloned().collect();
-        let logs = match limit.check(logs, evictable_bytes, &self.readers, &self.removals, &self.queue) {
+        let Some(limit) = &mut self.disk_limit else {
+            return self.queues.retention.limit_growth(u64::MAX, None);
+        };
+        let logs = match limit.check(self.logs.all(), evictable_bytes, &self.readers, &self.queues) {
             Ok(logs) => logs,
             Err(error) => {
-                self.queue.limit_growth(u64::MAX, None);
+                self.queues.retention.limit_growth(u64::MAX, None);
                 return limit.report_error(&error);
             }
         };
@@ -259,7 +255,7 @@ impl Retention {
         self.finish(moves.collect());
         // Only a checkpoint releases sealed files.
         if let Some(chosen) = logs.iter().find(|it| it.unsorted_start.is_some()) {
-            self.flush_queue.want_checkpoint(&chosen.log);
+            self.queues.checkpoint.want_with(&chosen.log);
         }
         self.shorten_all(logs.into_iter().filter_map(|log| log.shortened).collect());
     }
@@ -278,7 +274,7 @@ impl Retention {
 
     fn move_log_start(&self, log: Arc<LocalLog>, offset: Offset, cause: &'static str) -> LogStartMove {
         if cause == SETTING {
-            self.flush_queue.uncopied.give_up_before(log.id(), offset);
+            self.queues.uncopied.give_up_before(log.id(), offset);
         }
         let deleted = log.bounds().log_start..offset;
         let (done, moved) = oneshot::channel();
@@ -294,7 +290,7 @@ impl Retention {
                 log_deletion(&log.name(), deleted, cause);
                 self.remove_segments(&log);
                 if log.view(|view| view.active.is_some() && view.log_start >= view.flushed_end) {
-                    self.flush_queue.leave_segment(log);
+                    self.queues.flush.leave_segment(log);
                 }
             }
         }
@@ -304,17 +300,17 @@ impl Retention {
     /// read, a new segment each time would cost more than the space.
     fn remove_deleted(&self, log: Arc<LocalLog>) {
         self.remove_segments(&log);
-        let removable = self.flush_queue.uncopied.removable_end(&log);
+        let removable = self.queues.uncopied.removable_end(&log);
         if expired::Snapshot::of(&log).is_emptied(EMPTIED_BYTES)
             && log.view(|view| view.active.is_some() && view.flushed_end <= removable)
         {
-            self.flush_queue.leave_segment(log);
+            self.queues.flush.leave_segment(log);
         }
     }
 
     /// Removes the segments and the unsorted batches whose records all lie before the log start, unless they are held for the bucket.
     fn remove_segments(&self, log: &Arc<LocalLog>) {
-        let removable = self.flush_queue.uncopied.removable_end(log);
+        let removable = self.queues.uncopied.removable_end(log);
         let (start, is_due) =
             log.view(|view| (view.flushed_end, view.is_postponed() && removable > view.flushed_end));
         if is_due {
@@ -326,8 +322,8 @@ impl Retention {
         }
         let removed = log.state.trim_segments(removable);
         if !removed.is_empty() {
-            self.removals.remove_segments(removed);
-            self.flush_queue.mark_changed(log);
+            self.queues.removals.remove_segments(removed);
+            self.queues.checkpoint.mark_changed(log);
         }
     }
 }

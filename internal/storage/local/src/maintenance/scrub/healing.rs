@@ -9,7 +9,7 @@ use ottla_storage_files::{
     segment::Part,
 };
 
-use super::{live_log, scrubber::Scrubber};
+use super::scrubber::Scrubber;
 use crate::{
     bucket::RemoteFiles,
     log::{DamagedFile, WAL_FILES},
@@ -65,7 +65,9 @@ impl Scrubber {
             DamagedFile::Wal(number) => {
                 sealed.by_number(number).map(|file| remote.heal_sealed(&self.files, file))
             }
-            DamagedFile::Segment(base, part) => live_log(&self.logs, log)
+            DamagedFile::Segment(base, part) => self
+                .logs
+                .live(log)
                 .and_then(|log| Some(remote.heal_segment(&self.files, &log, &*log.segment_at(base)?, part))),
         };
         let has_changed = match healed.unwrap_or(Ok(false)) {

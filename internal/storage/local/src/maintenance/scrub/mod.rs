@@ -35,7 +35,7 @@ use parking_lot::Mutex;
 pub use self::progress::{Progress, SCRUB_FILE};
 pub(crate) use self::scrubber::Scrubber;
 use crate::{
-    log::{DamagedFile, DamagedRange, KnownDamage, LocalLog, Logs},
+    log::{DamagedFile, DamagedRange, KnownDamage, Logs},
     wal::Ring,
 };
 
@@ -75,7 +75,7 @@ impl ScrubState {
         let (mut ranges, in_ring) = (self.damage.ranges(), ring.live_files());
         let deleted = Vec::from_iter(ranges.extract_if(.., |range| match range.file {
             DamagedFile::Segment(..) => {
-                live_log(logs, range.log).is_none_or(|log| range.offsets.end <= log.bounds().log_start)
+                logs.live(range.log).is_none_or(|log| range.offsets.end <= log.bounds().log_start)
             }
             // A start reads the ring even if its records are deleted.
             DamagedFile::Wal(number) => {
@@ -89,11 +89,7 @@ impl ScrubState {
 
 /// Whether the record before `end` is neither in a segment nor deleted.
 fn is_unflushed(logs: &Logs, log: LogId, end: Offset) -> bool {
-    live_log(logs, log).is_some_and(|log| log.view(|view| end > view.flushed_end.max(view.log_start)))
-}
-
-fn live_log(logs: &Logs, log: LogId) -> Option<Arc<LocalLog>> {
-    logs.lock().get(&log).filter(|log| !log.is_deleted()).cloned()
+    logs.live(log).is_some_and(|log| log.view(|view| end > view.flushed_end.max(view.log_start)))
 }
 
 /// Adds the watermarks of the logs and the scrubber's file to the new files of a repair. The old ones describe the replaced files.

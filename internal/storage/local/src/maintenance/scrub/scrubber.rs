@@ -86,7 +86,7 @@ impl Scrubber {
     /// Lists the damage that the previous run knew, and the segments that the start has found missing.
     pub(crate) fn resume(self) -> Rounds {
         *self.state.damage.sealed_to_heal.lock() = self.remote.as_ref().map(|_| SortedMap::new());
-        let logs = Vec::from_iter(self.logs.lock().values().cloned());
+        let logs = self.logs.all();
         let saved = Progress::read(self.files.disk().as_ref(), &self.root).unwrap_or_else(|| {
             // A new data directory needs its first round only after a whole interval.
             Progress { began_at: logs.is_empty().then(|| self.clock.wall()), ..Progress::default() }
@@ -114,7 +114,7 @@ impl Scrubber {
     }
 
     pub(super) fn sorted_logs(&self) -> Vec<Arc<LocalLog>> {
-        let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
+        let mut logs = self.logs.all();
         logs.lean_sort_by_key(|log| log.id());
         logs
     }

@@ -74,7 +74,7 @@ pub struct StateVersion(u64);
 impl Capture {
     pub(crate) fn start(logs: Arc<LogStore>, state: Arc<StateDb>) -> Self {
         let files = &logs.readers.files;
-        let changes = logs.flush_queue.uncopied.track(logs.time().clone(), files.clone());
+        let changes = logs.queues.uncopied.track(logs.time().clone(), files.clone());
         let dir = files.root().parent().unwrap_or(files.root()).into();
         Self { logs, state, dir, changes, confirmed: Arc::default() }
     }
@@ -140,7 +140,7 @@ impl Capture {
 
     fn prune(&self) {
         let delayed = self.changes.lock().prune();
-        delayed.into_values().for_each(|log| self.logs.flush_queue.retention.remove_segments(log));
+        delayed.into_values().for_each(|log| self.logs.queues.retention.remove_segments(log));
     }
 
     fn live_logs(&self) -> Vec<Arc<LocalLog>> {

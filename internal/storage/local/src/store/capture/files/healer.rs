@@ -63,7 +63,7 @@ impl<'a> Healer<'a> {
 
     /// Takes whole batches of a log, in the order of their offsets.
     pub fn offer(&mut self, id: LogId, mut bytes: &[u8]) -> io::Result<()> {
-        let Some(log) = self.log(id) else { return Ok(()) };
+        let Some(log) = self.store.logs.live(id) else { return Ok(()) };
         while let Ok(header) = BatchHeader::parse(bytes)
             && let Some(batch) = bytes.split_off(..header.length)
         {
@@ -293,13 +293,9 @@ impl<'a> Healer<'a> {
         Ok(Some(FileName::Sealed(file.number)))
     }
 
-    fn log(&self, id: LogId) -> Option<Arc<LocalLog>> {
-        self.store.logs.lock().get(&id).filter(|log| !log.is_deleted()).cloned()
-    }
-
     fn segment(&self, name: FileName) -> Option<(Arc<LocalLog>, Arc<Segment>)> {
         let FileName::Segment(id, base, _) = name else { return None };
-        let log = self.log(id)?;
+        let log = self.store.logs.live(id)?;
         log.segment_at(base).map(|segment| (log, segment))
     }
 }

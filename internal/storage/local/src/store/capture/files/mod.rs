@@ -57,9 +57,9 @@ impl Files {
     pub fn snapshot(&self) -> io::Result<Snapshot> {
         *self.seen_damage.lock() = self.store.scrub.damage.ranges();
         let (sequence, (answer, answered)) = (self.flush(), mpsc::channel());
-        let LogStore { logs, readers, removals, .. } = &*self.store;
-        let (logs, readers, removals) = (logs.clone(), readers.clone(), removals.clone());
-        self.store.flush_queue.request_checkpoint(CheckpointRequest {
+        let LogStore { logs, readers, queues, .. } = &*self.store;
+        let (logs, readers, removals) = (logs.clone(), readers.clone(), queues.removals.clone());
+        *self.store.queues.checkpoint.request.lock() = Some(CheckpointRequest {
             sequence,
             then: Box::new(move |written| {
                 drop(answer.send(Snapshot::take(written, &logs, &readers, &removals)))
@@ -116,7 +116,7 @@ impl Files {
     /// Allows the eviction of the closed segments of a confirmed base.
     pub fn confirm(&self, coverage: &Coverage) {
         coverage.closed.iter().filter_map(|it| it.upgrade()).for_each(|segment| segment.set_copied());
-        self.store.flush_queue.base_confirmed();
+        self.store.queues.retention.base_confirmed();
     }
 
     /// A number that changes when records are deleted, or files are added, removed or replaced.
@@ -126,7 +126,7 @@ impl Files {
 
     /// Whether eviction waits for a base.
     pub fn is_base_wanted(&self) -> bool {
-        self.store.flush_queue.is_base_wanted()
+        self.store.queues.retention.is_base_wanted()
     }
 
     /// Ends all waiting.
@@ -140,14 +140,14 @@ impl Files {
 
     /// Returns a sequence before which all WAL files are in segments, or postponed.
     fn flush(&self) -> u64 {
-        let LogStore { ring, inbox, logs, flush_queue, .. } = &*self.store;
-        let (before, logs) = (ring.pressure().active, Vec::from_iter(logs.lock().values().cloned()));
+        let LogStore { ring, inbox, logs, queues, .. } = &*self.store;
+        let (before, logs) = (ring.pressure().active, logs.all());
         if !self.is_disk_full() && logs.iter().any(|log| log.view(|view| !view.tail.is_empty())) {
             inbox.send(Control::NextFile);
             self.wait(NEXT_FILE_LIMIT, &|| ring.pressure().active > before);
         }
         let active = ring.pressure().active;
-        if self.wait(FLUSH_LIMIT, &|| flush_queue.flush_before(active)) { active } else { 0 }
+        if self.wait(FLUSH_LIMIT, &|| queues.flush.flush_before(active)) { active } else { 0 }
     }
 
     /// Gives up on a full disk, where the space may depend on this base.
