@@ -1,6 +1,9 @@
 //! Reads files with blocks that the disk or the file system cannot read.
 
-use std::io;
+use std::{
+    io::{self, ErrorKind},
+    sync::Arc,
+};
 
 use ottla_storage::{BLOCK, DiskFile};
 
@@ -27,4 +30,31 @@ pub fn read_around_bad_blocks(file: &dyn DiskFile, buf: &mut [u8], at: u64) -> i
         done = end;
     }
     Ok(len)
+}
+
+/// Reads bad blocks as zeros.
+#[derive(Debug)]
+pub struct WithoutBadBlocks(pub Arc<dyn DiskFile>);
+
+impl DiskFile for WithoutBadBlocks {
+    fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        read_around_bad_blocks(self.0.as_ref(), buf, at)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+}
+
+/// Turns the errors that mean damage into `false`. Others, such as too many open files, say nothing about the bytes.
+pub fn is_intact(checked: io::Result<bool>) -> io::Result<bool> {
+    match checked {
+        Err(error)
+            if is_bad_block(&error)
+                || matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) =>
+        {
+            Ok(false)
+        }
+        checked => checked,
+    }
 }

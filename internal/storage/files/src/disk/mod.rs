@@ -21,7 +21,7 @@ use ottla_storage::{Access, Disk, DiskFile, FileKind};
 
 pub use self::{
     aligned::AlignedBuffer,
-    bad_blocks::{is_bad_block, read_around_bad_blocks},
+    bad_blocks::{WithoutBadBlocks, is_bad_block, is_intact, read_around_bad_blocks},
     full::{Purpose, is_full, lacks_inodes},
     pending_writes::PendingWrites,
     platform::{is_cached, lower_priority, mount_id, system},

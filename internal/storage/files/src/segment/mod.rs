@@ -3,7 +3,6 @@
 mod active;
 mod cleaned;
 pub mod digest;
-mod headers;
 pub mod index;
 mod names;
 pub(crate) mod txn_index;
@@ -14,10 +13,9 @@ pub use self::{
     active::{ActiveSegment, IndexedBatch, SegmentEnd, add_batch, add_time_entry},
     cleaned::{Cleaned, has_gap},
     digest::{BatchList, ListedBatch, Seal, UNLISTED},
-    headers::Headers,
     index::{OFFSET_ENTRY, TIME_ENTRY, entries_before, read_offset_entry, read_time_entry},
     names::{Part, committed_base, file_name, is_temporary, parse_dir_name, parse_name},
     txn_index::{MARKER_MAX, TXN_ENTRY, TxnIndex, entries},
     verify::{Entries, Finding, LOST_CLEANED, SegmentToVerify, is_padding},
-    walk::{Fault, Found, Walk, crc_matches, may_follow},
+    walk::{FIRST_WINDOW, Fault, Found, Walk, crc_matches, header_at, may_follow, whole_batches},
 };

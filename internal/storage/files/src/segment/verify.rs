@@ -8,7 +8,6 @@ use ottla_storage::{BLOCK, DiskFile, LogSettings};
 use super::{
     cleaned::has_gap,
     digest::{BatchList, Seal},
-    headers::Headers,
     index::{OFFSET_ENTRY, TIME_ENTRY, entries_before, read_offset_entry, read_time_entry},
     names::Part,
     walk::{Fault, Found, Walk, crc_matches},
@@ -179,14 +178,14 @@ impl SegmentToVerify {
         if let Some(last) = before.checked_sub(1) {
             index.read_at(&mut entry, last * OFFSET_ENTRY as u64)?;
         }
-        let mut headers = Headers::new(log.as_ref(), read_offset_entry(base, entry).1, len);
+        let mut headers = Walk::headers(log.as_ref(), read_offset_entry(base, entry).1, len);
         loop {
-            match headers.next() {
+            match headers.next_header() {
                 Ok(Some((_, header))) if header.next_offset() <= offset => {}
                 Ok(Some((at, header))) => {
                     // No CRC covers the offsets, so the next header must confirm them.
-                    let fits = header.base_offset <= offset && headers.next().is_ok();
-                    return Ok(fits && crc_matches(|buf, at| log.read_at(buf, at), at, &header)?);
+                    let fits = header.base_offset <= offset && headers.next_header().is_ok();
+                    return Ok(fits && crc_matches(log.as_ref(), at, &header)?);
                 }
                 Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
                 Ok(None) | Err(_) => return Ok(false),

@@ -1,10 +1,12 @@
-//! Reads a `.log` file from its beginning, and continues after damage.
+//! Walks over the batches of a `.log` file. It uses one window of memory, whatever lengths the file claims.
 //!
-//! A consumer's read follows the index and stops at damage. This walk reads and checks everything: the CRC of
-//! each batch, and that offsets have no gaps. If no batch begins at a position, it searches for the next
-//! intact one. It uses one window of memory, whatever lengths the file claims.
+//! [`Walk::next`] checks everything: the CRC of each batch, and that offsets have no gaps. If no batch begins at a position, it
+//! searches for the next intact one. [`Walk::next_header`] skips the records, and stops at damage.
 
-use std::io;
+use std::{
+    io::{self, ErrorKind},
+    iter,
+};
 
 use ottla_lean::resize_zeroed;
 use ottla_records::{
@@ -15,8 +17,8 @@ use ottla_storage::DiskFile;
 
 use super::digest::{BatchList, UNLISTED};
 
-/// How many bytes to read at first. A search by time seldom needs more.
-const FIRST_WINDOW: usize = 16 << 10;
+/// How many bytes to read at first, and for headers alone. A search seldom needs more.
+pub const FIRST_WINDOW: usize = 16 << 10;
 /// The most bytes to read at a time.
 const WINDOW: usize = 256 << 10;
 /// The most bytes whose CRC the search for intact batches checks. This bounds the cost of a file that was
@@ -66,6 +68,8 @@ pub struct Walk<'a> {
     list: BatchList,
     window: Vec<u8>,
     window_at: u64,
+    window_max: usize,
+    may_wait: bool,
     searched: u64,
 }
 
@@ -82,8 +86,20 @@ impl<'a> Walk<'a> {
             list: BatchList::new(Offset::ZERO, None, None),
             window: Vec::new(),
             window_at: 0,
+            window_max: WINDOW,
+            may_wait: true,
             searched: 0,
         }
+    }
+
+    /// A walk from position `at` that will read only headers.
+    pub fn headers(file: &'a dyn DiskFile, at: u64, len: u64) -> Self {
+        Self { at, window_max: FIRST_WINDOW, ..Self::new(file, len, None) }
+    }
+
+    /// Without `may_wait`, a read of headers that are not in the page cache fails with `WouldBlock`.
+    pub fn waiting(self, may_wait: bool) -> Self {
+        Self { may_wait, ..self }
     }
 
     /// Sets whether offsets may be missing between batches.
@@ -133,6 +149,18 @@ impl<'a> Walk<'a> {
         Ok(Some(Found::Gap { at, until, what }))
     }
 
+    /// The position and the header of the next batch; `None` at the end. Fails with `InvalidData` if none has the expected offset.
+    pub fn next_header(&mut self) -> io::Result<Option<(u64, BatchHeader)>> {
+        let at = self.at;
+        if at >= self.len {
+            return Ok(None);
+        }
+        let header = self.header(at)?.ok().filter(|header| self.follows(header));
+        let header = header.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "no batch follows here"))?;
+        (self.at, self.expected) = (at + header.length as u64, Some(header.next_offset()));
+        Ok(Some((at, header)))
+    }
+
     /// Whether the batch's offset is allowed after the previous batches.
     fn follows(&self, header: &BatchHeader) -> bool {
         self.expected
@@ -154,8 +182,8 @@ impl<'a> Walk<'a> {
     }
 
     /// The header at `at`, or why no batch can begin there and end within the file.
-    fn header(&mut self, at: u64) -> io::Result<Result<BatchHeader, &'static str>> {
-        let rest = self.len - at;
+    pub fn header(&mut self, at: u64) -> io::Result<Result<BatchHeader, &'static str>> {
+        let rest = self.len.saturating_sub(at);
         let bytes = self.bytes(at, HEADER_SIZE)?;
         if bytes.len() < HEADER_SIZE {
             return Ok(Err("a batch is cut off by the end of the file"));
@@ -201,7 +229,7 @@ impl<'a> Walk<'a> {
         if let Some(batch) = in_window.get(..header.length) {
             return Ok(header.crc_matches(batch));
         }
-        crc_matches(|buf, at| self.file.read_at(buf, at), at, header)
+        crc_matches(self.file, at, header)
     }
 
     /// The bytes from `at` on: at least `wanted`, unless the file ends first. `wanted` must fit into the
@@ -214,30 +242,42 @@ impl<'a> Walk<'a> {
         if let Some(skip) = there(self) {
             return Ok(&self.window[skip..]);
         }
-        let step = (2 * self.window.len()).max(wanted).clamp(FIRST_WINDOW, WINDOW);
+        let step = (2 * self.window.len()).clamp(FIRST_WINDOW, self.window_max).max(wanted);
         let most = self.len.saturating_sub(at).min(step as u64) as usize;
         resize_zeroed(&mut self.window, most);
-        let read = self.file.read_at(&mut self.window, at)?;
+        let read_at = if self.may_wait { DiskFile::read_at } else { DiskFile::read_at_nowait };
+        let read = read_at(self.file, &mut self.window, at)?;
         self.window.truncate(read);
         self.window_at = at;
         Ok(&self.window)
     }
 }
 
+/// The header at one position, if it can be parsed.
+pub fn header_at(file: &dyn DiskFile, at: u64) -> io::Result<Option<BatchHeader>> {
+    let mut bytes = [0; HEADER_SIZE];
+    let read = file.read_at(&mut bytes, at)?;
+    Ok(BatchHeader::parse(&bytes[..read]).ok())
+}
+
+/// The whole batches at the start of these bytes. Their CRCs are not checked.
+pub fn whole_batches(mut bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, &[u8])> {
+    iter::from_fn(move || {
+        let header = BatchHeader::parse(bytes).ok()?;
+        Some((header, bytes.split_off(..header.length)?))
+    })
+}
+
 /// Whether the batch at `at` matches its CRC. Reads it in small steps, because its header may claim any
 /// length.
-pub fn crc_matches(
-    read_at: impl Fn(&mut [u8], u64) -> io::Result<usize>,
-    at: u64,
-    header: &BatchHeader,
-) -> io::Result<bool> {
+pub fn crc_matches(file: &dyn DiskFile, at: u64, header: &BatchHeader) -> io::Result<bool> {
     let end = at + header.length as u64;
     let mut from = at + ATTRIBUTES_AT as u64;
     let mut bytes = vec![0; header.length.min(WINDOW)];
     let mut crc = 0;
     while from < end {
         let left = usize::try_from(end - from).unwrap_or(WINDOW).min(bytes.len());
-        let read = read_at(&mut bytes[..left], from)?;
+        let read = file.read_at(&mut bytes[..left], from)?;
         if read == 0 {
             return Ok(false);
         }

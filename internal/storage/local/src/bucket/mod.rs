@@ -33,7 +33,9 @@ use std::{
 };
 
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Capabilities, Clock, Disk, DiskFile, IoPermission, conditions::Conditions};
+use ottla_storage::{
+    Access, Capabilities, Clock, Disk, DiskFile, FileKind, IoPermission, conditions::Conditions,
+};
 pub use ottla_storage_files::disk::RemoteError;
 use ottla_storage_files::{disk::PIECE, segment::Part};
 use ottla_storage_state::catalog::{Catalog, CatalogFile, FileName};
@@ -48,8 +50,9 @@ use self::{
 pub use self::{
     cache::{ObjectSource, PendingRead, Probe},
     disk::disk_without_bucket,
+    heal::Healer,
 };
-use crate::{schedule::Signal, segment::Segment};
+use crate::{log::Readers, schedule::Signal, segment::Segment};
 
 const READERS_MAX: usize = 8;
 
@@ -210,4 +213,18 @@ fn set_modified(file: &dyn DiskFile, time: TimestampMs) {
     if let Some((descriptor, time)) = file.as_fd().zip(time) {
         let _ = descriptor.try_clone_to_owned().and_then(|owned| File::from(owned).set_modified(time));
     }
+}
+
+/// Opens by the name, which a pinned file keeps after its release. A file that somebody has removed may still be open.
+pub(crate) fn open_sealed(readers: &Readers, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
+    let sealed = &readers.files.sealed;
+    readers.files.disk().open(&name.path(&readers.files.data_dir()), Access::Read, FileKind::Cached).or_else(
+        |error| match name {
+            FileName::Sealed(number) => {
+                Ok(sealed.wal_file(sealed.by_number(number).ok_or(error)?.sequence)?.file.clone())
+            }
+            FileName::Directory(number) => Ok(sealed.directory(number)?.file),
+            FileName::Segment(..) => Err(error),
+        },
+    )
 }

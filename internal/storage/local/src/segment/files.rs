@@ -118,6 +118,10 @@ impl SegmentFiles {
         &self.root
     }
 
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        self.root.with_file_name("")
+    }
+
     /// The directory of a log.
     pub fn dir(&self, log: LogId) -> PathBuf {
         self.root.join(log.0.to_string())

@@ -5,8 +5,8 @@ use std::io::{self, IoSlice};
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{DiskFile, LogSettings};
 use ottla_storage_files::{
-    disk::is_full,
-    segment::{ActiveSegment, BatchList, Found, Headers, Part, Seal, Walk, add_batch, add_time_entry},
+    disk::{is_full, rewrite_range},
+    segment::{ActiveSegment, BatchList, Found, Part, Seal, Walk, add_batch, add_time_entry},
 };
 
 use super::{Segment, files::SegmentFiles};
@@ -76,7 +76,7 @@ pub(crate) fn rebuild_closed(
     let index_len = if is_intact { seal.index_len() } else { found.index_len() };
     if is_intact {
         // The page cache may hide damage on the disk.
-        write_again(index.as_ref(), index_len)?;
+        rewrite_range(index.as_ref(), 0..index_len)?;
         written = index_len;
     }
     write_end(index.as_ref(), &pending, written)?;
@@ -97,10 +97,10 @@ pub(crate) fn extend_indexes(
     from: u64,
 ) -> io::Result<()> {
     let (file, settings) = (files.get(log, active.base, Part::Log)?, LogSettings::default());
-    let mut headers = Headers::new(file.as_ref(), from, active.len);
+    let mut headers = Walk::headers(file.as_ref(), from, active.len);
     let mut reached = ActiveSegment { len: from, ..*active };
     let (mut offsets, mut times) = (Vec::new(), Vec::new());
-    while let Some((_, header)) = headers.next()? {
+    while let Some((_, header)) = headers.next_header()? {
         add_batch(&mut reached, &settings, &(&header).into(), &mut offsets, &mut times);
     }
     let append = |part, entries: &[u8], at| -> io::Result<()> {
@@ -178,13 +178,4 @@ fn write_end(file: &dyn DiskFile, bytes: &[u8], at: u64) -> io::Result<()> {
     file.write_all_at(&[IoSlice::new(bytes)], at)?;
     file.set_len(at + bytes.len() as u64)?;
     Ok(file.sync()?)
-}
-
-/// Overwrites the first `len` bytes of a file with themselves.
-fn write_again(file: &dyn DiskFile, len: u64) -> io::Result<()> {
-    let mut bytes = vec![0; PIECE];
-    (0..len).step_by(PIECE).try_for_each(|at| {
-        let read = file.read_at(&mut bytes, at)?;
-        file.write_all_at(&[IoSlice::new(&bytes[..read])], at)
-    })
 }

@@ -23,11 +23,11 @@ use ottla_records::{BatchHeader, Compression, ConvertError, Offset, RecordBatch,
 use ottla_storage::{DiskFile, FoundRecord, Log, ReadError, TimeQuery};
 use ottla_storage_files::{
     disk::{RemoteError, read_around_bad_blocks},
-    segment::{BatchList, Found, Headers, Part, TIME_ENTRY, Walk, read_time_entry},
+    segment::{BatchList, Found, Part, TIME_ENTRY, Walk, read_time_entry},
 };
 
 use super::{
-    content::{SegmentError, WRONG_CRC, ends_too_late, header_at},
+    content::{SegmentError, WRONG_CRC, ends_too_late},
     log_file::LogFile,
     readers::Readers,
     retry::{Attempt, AttemptError, retry},
@@ -93,7 +93,7 @@ impl Readers {
     /// The time of a segment's first batch.
     pub(crate) fn first_time(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<TimestampMs> {
         let file = self.open_log(segment)?;
-        let first = Headers::new(&file, 0, segment.len()).next();
+        let first = Walk::headers(&file, 0, segment.len()).next_header();
         match first.inspect_err(|_| file.suspect())? {
             Some((_, header)) if header.max_timestamp != TimestampMs::NONE => Ok(header.max_timestamp),
             _ => self.segment_time(log, segment),
@@ -339,8 +339,8 @@ impl<'a> Search<'a> {
     fn indexed_newest(&self) -> io::Result<TimestampMs> {
         let (mut newest, mut next) = self.last_time_entry_of(self.time_entries())?;
         let at = self.entry_before(next)?.unwrap_or(0);
-        let mut headers = Headers::new(&self.file, at, self.len).with_gaps(self.segment.has_gaps());
-        while let Some((at, header)) = headers.next()? {
+        let mut headers = Walk::headers(&self.file, at, self.len).with_gaps(self.segment.has_gaps());
+        while let Some((at, header)) = headers.next_header()? {
             if header.max_timestamp > newest {
                 if self.entry_before(self.segment.base().plus(i32::MAX.into()))? >= Some(at) {
                     return Err(invalid("the time index does not reach the end"));
@@ -374,14 +374,14 @@ impl<'a> Search<'a> {
         let Some((last, at)) = self.seek().entry_before(offset, self.len).map_err(as_io)? else {
             return Ok(None);
         };
-        if last > offset || header_at(&self.file, at)?.is_none_or(|header| header.last_offset() != last) {
+        if last > offset || self.file.header_at(at)?.is_none_or(|header| header.last_offset() != last) {
             return Err(invalid("the offset index names another batch"));
         }
         Ok(Some(at))
     }
 
     fn seek(&self) -> Seek<'_> {
-        Seek { log: &self.file, index: self.offsets.as_ref(), may_wait: true, interval: u64::MAX }
+        Seek::waiting(&self.file, self.offsets.as_ref())
     }
 
     fn time_entries(&self) -> u64 {
@@ -493,7 +493,7 @@ fn find_at(
     }
     let Some(found) = find_in_batch(log, &read_at(file, at, header)?, from, time)? else { return Ok(None) };
     // The CRC does not cover the offset, and a damaged one looks like a gap in a cleaned segment.
-    if ends_too_late(&file.segment, header, None, || header_at(file, at + header.length as u64))? {
+    if ends_too_late(&file.segment, header, None, || file.header_at(at + header.length as u64))? {
         return Err(damaged(file));
     }
     Ok(Some(found))

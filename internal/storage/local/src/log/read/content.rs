@@ -9,7 +9,7 @@ use ottla_records::{
     BatchHeader, LeaderEpoch, Offset,
     batch::{HEADER_SIZE, LEADER_EPOCH_AT, MAGIC_AT},
 };
-use ottla_storage::{DiskFile, ReadError};
+use ottla_storage::ReadError;
 use ottla_storage_files::{
     disk::{RemoteError, read_around_bad_blocks},
     segment::{BatchList, Part, UNLISTED, crc_matches, may_follow},
@@ -167,7 +167,7 @@ impl BatchChecker<'_> {
     pub(super) fn check_long(&mut self, at: u64, next: Offset, header: &BatchHeader) -> io::Result<bool> {
         let end = at + header.length as u64;
         let is_good = end <= self.file.segment.len()
-            && crc_matches(|buf, at| self.file.read_at(buf, at), at, header)?
+            && crc_matches(self.file, at, header)?
             && self.offset_fault(at, next, header, &[])?.is_none()
             && self.other_epoch(header).is_none();
         if is_good {
@@ -190,7 +190,7 @@ impl BatchChecker<'_> {
         }
         let following = || match after.get(..HEADER_SIZE) {
             Some(following) => Ok(BatchHeader::parse(following).ok()),
-            None => header_at(self.file, at + header.length as u64),
+            None => self.file.header_at(at + header.length as u64),
         };
         Ok(match self.list.has(at, header)? {
             Some(is_listed) => (!is_listed).then_some(UNLISTED),
@@ -211,8 +211,7 @@ pub(super) fn set_epoch(batch: &mut [u8], epoch: LeaderEpoch) {
 
 /// Checks the CRC of a batch in small steps. A damaged header may claim any length, so this comes before a large allocation.
 pub(super) fn check_crc(file: &LogFile, at: u64, header: &BatchHeader) -> Result<(), SegmentError> {
-    let matches = crc_matches(|buf, at| file.read_at(buf, at), at, header)?;
-    if matches { Ok(()) } else { Err(SegmentError::damaged(at, WRONG_CRC)) }
+    if crc_matches(file, at, header)? { Ok(()) } else { Err(SegmentError::damaged(at, WRONG_CRC)) }
 }
 
 /// Whether damage may have raised the base offset of a batch in a cleaned segment without a seal. That looks like a gap before it.
@@ -231,11 +230,4 @@ pub(super) fn ends_too_late<E>(
     Ok(end > cleaned.end
         || (earliest_end < end
             && next()?.is_some_and(|next| (earliest_end..end).contains(&next.base_offset))))
-}
-
-/// The header at a position of a segment, if a valid one is there.
-pub(super) fn header_at(file: &LogFile, at: u64) -> io::Result<Option<BatchHeader>> {
-    let mut bytes = [0; HEADER_SIZE];
-    let read = if at < file.segment.len() { file.read_at(&mut bytes, at)? } else { 0 };
-    Ok(BatchHeader::parse(&bytes[..read]).ok())
 }

@@ -5,9 +5,12 @@
 
 use std::{io::ErrorKind, ops::Range, sync::Arc};
 
-use ottla_records::{BatchHeader, Offset};
+use ottla_records::Offset;
 use ottla_storage::{Log, ReadError, ReadPiece, ReadRequest};
-use ottla_storage_files::{disk::PIECE, segment::Part};
+use ottla_storage_files::{
+    disk::PIECE,
+    segment::{Part, whole_batches},
+};
 
 use super::{
     content::{SegmentError, check_crc},
@@ -106,9 +109,8 @@ impl LocalLog {
     fn read_verified(&self, segment: &Arc<Segment>, offset: Offset) -> Result<Vec<u8>, SegmentError> {
         let (readers, len) = (&self.readers, segment.len());
         let file = readers.open_log(segment)?.with_backlog(Backlog::HALF);
-        let (index, interval) =
-            (readers.index(segment, Part::Index)?, self.settings().index_interval_bytes.into());
-        let seek = Seek { log: &file, index: index.as_ref(), may_wait: true, interval };
+        let index = readers.index(segment, Part::Index)?;
+        let seek = Seek::waiting(&file, index.as_ref());
         let read = |FoundBatch { at, header, .. }| {
             if header.length > LARGE_BATCH {
                 check_crc(&file, at, &header)?;
@@ -128,10 +130,10 @@ impl LocalLog {
 /// Cuts off the batches after the range. `Moved` unless the first batch begins the range.
 fn batches_in(offsets: &Range<Offset>, mut bytes: Vec<u8>) -> Attempt<CopyRead, ReadError> {
     let (mut len, mut next) = (0, offsets.start);
-    while next < offsets.end
-        && let Ok(header) = BatchHeader::parse(bytes.get(len..).ok_or(AttemptError::<ReadError>::Moved)?)
-        && header.base_offset == next
-    {
+    for (header, _) in whole_batches(&bytes) {
+        if next >= offsets.end || header.base_offset != next {
+            break;
+        }
         (len, next) = (len + header.length, header.next_offset());
     }
     bytes.truncate(len);

@@ -15,7 +15,11 @@ use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{
     DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
 };
-use ottla_storage_files::{disk::unless_missing, faults::Faults, segment::Part};
+use ottla_storage_files::{
+    disk::unless_missing,
+    faults::Faults,
+    segment::{FIRST_WINDOW, Part},
+};
 use tokio::sync::oneshot;
 
 use super::{
@@ -23,7 +27,7 @@ use super::{
     log_file::LogFile,
     readers::{Readers, Request},
     retry::{Attempt, AttemptError, retry},
-    seek::{FoundBatch, SCAN, Seek},
+    seek::{FoundBatch, Seek},
     tail,
 };
 use crate::{
@@ -282,7 +286,7 @@ impl Readers {
             let opened = |part| self.files.opened_of(segment, part).ok_or(SegmentError::WouldWait);
             (opened(Part::Log)?, Some(opened(Part::Index)?))
         };
-        let file = self.log_file(segment, file, COPY_MAX.min(request.max_bytes as u64) + SCAN as u64);
+        let file = self.log_file(segment, file, COPY_MAX.min(request.max_bytes as u64) + FIRST_WINDOW as u64);
         let seek = Seek {
             log: &file,
             index: index.as_ref(),

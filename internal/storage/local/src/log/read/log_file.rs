@@ -6,10 +6,11 @@
 
 use std::{io, ops::Range, sync::Arc};
 
+use ottla_records::BatchHeader;
 use ottla_storage::DiskFile;
 use ottla_storage_files::{
     disk::{is_bad_block, is_cached},
-    segment::Part,
+    segment::{Part, header_at},
 };
 use parking_lot::Mutex;
 
@@ -99,6 +100,11 @@ impl LogFile {
             self.inner.read_at_nowait(&mut bytes, from)
         };
         Ok((read? == bytes.len()).then_some(bytes))
+    }
+
+    /// The header at a position within the segment, if a valid one is there.
+    pub(super) fn header_at(&self, at: u64) -> io::Result<Option<BatchHeader>> {
+        if at < self.segment.len() { header_at(self, at) } else { Ok(None) }
     }
 
     /// Lets the scrubber examine the segment soon.

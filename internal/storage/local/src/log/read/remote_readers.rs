@@ -53,8 +53,7 @@ impl Readers {
                 if let (Ok(log), Ok(index)) =
                     (&readers.open_log(&segment), readers.index(&segment, Part::Index))
                 {
-                    let _ = Seek { log, index: index.as_ref(), may_wait: true, interval: u64::MAX }
-                        .seek(offset, segment.len());
+                    let _ = Seek::waiting(log, index.as_ref()).seek(offset, segment.len());
                 }
                 true
             }));

@@ -8,7 +8,7 @@ use ottla_records::{Offset, batch::HEADER_SIZE};
 use ottla_storage::{DiskFile as _, IoPermission, Log as _, ReadError, ReadOrigin};
 use ottla_storage_files::{
     disk::RemoteError,
-    segment::{Headers, Part, may_follow},
+    segment::{Part, Walk, may_follow},
 };
 
 use super::{
@@ -106,8 +106,7 @@ impl Readers {
             return Ok((0, segment.base()));
         }
         let (log, index) = (&self.open_log(segment)?, self.index(segment, Part::Index)?);
-        let found =
-            Seek { log, index: index.as_ref(), may_wait: true, interval: u64::MAX }.seek(offset, len)?;
+        let found = Seek::waiting(log, index.as_ref()).seek(offset, len)?;
         Ok((found.at, found.header.base_offset))
     }
 
@@ -148,9 +147,9 @@ impl Readers {
         let mut at;
         (at, *offset) =
             segment.checked().end_of(start).filter(|it| it.0 == start).unwrap_or((origin.at, origin.base));
-        let mut headers = Headers::new(&file, at, segment.len()).with_gaps(segment.has_gaps());
+        let mut headers = Walk::headers(&file, at, segment.len()).with_gaps(segment.has_gaps());
         let first = loop {
-            let header = match headers.next() {
+            let header = match headers.next_header() {
                 Ok(Some((_, header))) if may_follow(*offset, header.base_offset, segment.has_gaps()) => {
                     header
                 }

@@ -12,7 +12,10 @@ use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::DiskFile;
 use ottla_storage_files::{
     disk::read_around_bad_blocks,
-    segment::{BatchList, ListedBatch, OFFSET_ENTRY, crc_matches, index, may_follow, read_offset_entry},
+    segment::{
+        BatchList, ListedBatch, OFFSET_ENTRY, Walk, crc_matches, header_at, index, may_follow,
+        read_offset_entry,
+    },
 };
 
 use super::{
@@ -20,8 +23,6 @@ use super::{
     log_file::LogFile,
 };
 
-/// How many bytes to read at a time.
-pub(super) const SCAN: usize = 16 << 10;
 /// How many later index entries to try after damage.
 const LATER_ENTRIES: u64 = 64;
 
@@ -52,7 +53,12 @@ struct ChainBreak {
     at_once: bool,
 }
 
-impl Seek<'_> {
+impl<'a> Seek<'a> {
+    /// A search that may wait for the disk, and does not judge the distances between index entries.
+    pub(super) fn waiting(log: &'a LogFile, index: Option<&'a Arc<dyn DiskFile>>) -> Self {
+        Self { log, index, may_wait: true, interval: u64::MAX }
+    }
+
     /// Finds the batch that holds `wanted` in the first `len` bytes of the segment.
     pub(super) fn seek(&self, wanted: Offset, len: u64) -> Result<FoundBatch, SegmentError> {
         let before = if wanted == self.log.segment.base() { 0 } else { self.entries_before(wanted, len)? };
@@ -77,8 +83,7 @@ impl Seek<'_> {
         len: u64,
     ) -> Result<FoundBatch, SegmentError> {
         if let Some(at) = at
-            && let Some(header) =
-                self.header(&mut Window { bytes: vec![0; HEADER_SIZE], len: 0, at: 0 }, at, len)?
+            && let Some(header) = self.header(at, len)?
             && header.base_offset == wanted
         {
             return Ok(FoundBatch { at, header, index_is_wrong: false });
@@ -199,13 +204,12 @@ impl Seek<'_> {
     /// The offset after the batch at `at`. `None` unless the headers of this batch and the next one agree on
     /// it.
     fn next_by_header(&self, at: u64, wanted: Offset, len: u64) -> Result<Option<Offset>, SegmentError> {
-        let mut window = Window { bytes: vec![0; HEADER_SIZE], len: 0, at: 0 };
-        let Some(damaged) = self.header(&mut window, at, len)? else { return Ok(None) };
+        let Some(damaged) = self.header(at, len)? else { return Ok(None) };
         let (next_at, next) = (at + damaged.length as u64, damaged.next_offset());
         if next_at >= len || next <= wanted {
             return Ok(None);
         }
-        let follows = self.header(&mut window, next_at, len)?;
+        let follows = self.header(next_at, len)?;
         Ok(follows.filter(|header| header.base_offset == next).map(|_| next))
     }
 
@@ -243,10 +247,10 @@ impl Seek<'_> {
         let start = first.map_or(0, |(_, position)| position);
         let has_gaps = self.log.segment.has_gaps();
         let (mut at, mut last, mut skipped) = (start, start, None);
-        let mut window = Window { bytes: vec![0; SCAN], len: 0, at: 0 };
+        let mut walk = Walk::headers(self.log, start, len).waiting(self.may_wait);
         loop {
             let expected = skipped.as_ref().map(BatchHeader::next_offset);
-            let header = if at < len { self.header(&mut window, at, len)? } else { None };
+            let header = if at < len { walk.header(at)?.ok() } else { None };
             let fits = |header: &BatchHeader| match (expected, first) {
                 (Some(expected), _) => may_follow(expected, header.base_offset, has_gaps),
                 // A damaged index can lead to an entry beyond the wanted offset, which would look like a gap.
@@ -255,17 +259,14 @@ impl Seek<'_> {
                 }
                 (None, None) => may_follow(self.log.segment.base(), header.base_offset, has_gaps),
             };
-            let follows = header.filter(|header| {
-                fits(header) && (has_gaps || header.base_offset <= wanted) && header.last_offset_delta >= 0
-            });
-            let Some(header) = follows else {
+            let Some(header) = header.filter(|it| fits(it) && (has_gaps || it.base_offset <= wanted)) else {
                 return Ok(Err(ChainBreak { at, at_once: expected.is_none() && first.is_some() }));
             };
             if header.next_offset() > wanted {
                 let after = at + header.length as u64;
                 let next = || {
                     let is_needed = after < len && !self.log.is_trusted(at, after);
-                    if is_needed { self.header(&mut window, after, len) } else { Ok(None) }
+                    if is_needed { walk.header(after).map(Result::ok) } else { Ok(None) }
                 };
                 if ends_too_late(&self.log.segment, &header, expected, next)? {
                     return Ok(Err(ChainBreak { at, at_once: expected.is_none() && first.is_some() }));
@@ -286,18 +287,9 @@ impl Seek<'_> {
         }
     }
 
-    /// The header at `at`. `None` unless it is valid and the batch ends within `len`.
-    fn header(&self, window: &mut Window, at: u64, len: u64) -> Result<Option<BatchHeader>, SegmentError> {
-        let within = |window: &Window| {
-            let skip = usize::try_from(at.checked_sub(window.at)?).ok()?;
-            (skip.checked_add(HEADER_SIZE)? <= window.len).then_some(skip)
-        };
-        if within(window).is_none() {
-            window.len = self.read_log(&mut window.bytes, at)?;
-            window.at = at;
-        }
-        let header = within(window).and_then(|skip| BatchHeader::parse(&window.bytes[skip..window.len]).ok());
-        Ok(header.filter(|header| header.length as u64 <= len.saturating_sub(at)))
+    /// The header at `at`. `None` unless it is valid and the batch ends within `len`. May wait for the disk.
+    fn header(&self, at: u64, len: u64) -> io::Result<Option<BatchHeader>> {
+        Ok(header_at(self.log, at)?.filter(|header| header.length as u64 <= len.saturating_sub(at)))
     }
 
     /// The batch that an index entry names, if it is intact.
@@ -312,10 +304,8 @@ impl Seek<'_> {
 
     /// The batch at `at`, if its CRC matches.
     fn whole_batch(&self, at: u64, len: u64) -> Result<Option<BatchHeader>, SegmentError> {
-        let mut window = Window { bytes: vec![0; HEADER_SIZE], len: 0, at: 0 };
-        let Some(header) = self.header(&mut window, at, len)? else { return Ok(None) };
-        let matches = crc_matches(|buf, at| self.log.read_at(buf, at), at, &header);
-        Ok(matches?.then_some(header))
+        let Some(header) = self.header(at, len)? else { return Ok(None) };
+        Ok(crc_matches(self.log, at, &header)?.then_some(header))
     }
 
     fn entry(&self, number: u64) -> Result<Option<(Offset, u64)>, SegmentError> {
@@ -340,16 +330,4 @@ impl Seek<'_> {
             index.read_at_nowait(buf, at)
         }
     }
-
-    fn read_log(&self, buf: &mut [u8], at: u64) -> Result<usize, SegmentError> {
-        let read = if self.may_wait { self.log.read_at(buf, at) } else { self.log.read_at_nowait(buf, at) };
-        read.map_err(SegmentError::from)
-    }
-}
-
-/// A range of the log that was read.
-struct Window {
-    bytes: Vec<u8>,
-    len: usize,
-    at: u64,
 }

@@ -104,7 +104,7 @@ impl Readers {
     /// The first offset from `offset` on that a consumer can seek to. Behind a damaged header, only an index entry leads to a batch.
     fn first_reachable(&self, segment: &Arc<Segment>, offset: Offset) -> io::Result<Option<Offset>> {
         let (file, index) = (self.open_log(segment)?, self.index(segment, Part::Index)?);
-        let seek = Seek { log: &file, index: index.as_ref(), may_wait: true, interval: u64::MAX };
+        let seek = Seek::waiting(&file, index.as_ref());
         let found = match seek.seek(offset, segment.len()) {
             // A damaged header may claim the offsets of later batches.
             Ok(found) if found.header.base_offset < offset => seek.seek_past(found.at, WRONG_CRC, offset),

@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use ottla_records::Offset;
 use ottla_storage::{DiskFile, Log};
-use ottla_storage_files::segment::{Cleaned, Headers, OFFSET_ENTRY, Part, entries_before, read_offset_entry};
+use ottla_storage_files::segment::{Cleaned, OFFSET_ENTRY, Part, Walk, entries_before, read_offset_entry};
 
 use super::{
     CleanError, Cleaner,
@@ -22,10 +22,10 @@ impl Cleaner {
     pub(crate) fn find_cut(&self, segment: &Arc<Segment>, kept_bytes: u64) -> io::Result<Cut> {
         let (file, wanted) = (self.readers.open_log(segment)?, segment.len().saturating_sub(kept_bytes));
         let from = self.indexed_before(segment, &file, wanted).unwrap_or(0);
-        let mut headers = Headers::new(&file, from, segment.len()).with_gaps(segment.has_gaps());
+        let mut headers = Walk::headers(&file, from, segment.len()).with_gaps(segment.has_gaps());
         let mut cut = Cut { at: 0, offset: segment.base() };
         while cut.at < wanted
-            && let Some((at, header)) = headers.next()?
+            && let Some((at, header)) = headers.next_header()?
         {
             cut = Cut { at, offset: header.base_offset };
         }
@@ -40,7 +40,7 @@ impl Cleaner {
             entries_before(read, segment.index_len(), segment.base(), Offset(i64::MAX), limit).ok()?;
         read(&mut entry, count.checked_sub(1)? * OFFSET_ENTRY as u64).ok()?;
         let (last_offset, at) = read_offset_entry(segment.base(), entry);
-        let (_, header) = Headers::new(file, at, segment.len()).next().ok()??;
+        let (_, header) = Walk::headers(file, at, segment.len()).next_header().ok()??;
         (header.last_offset() == last_offset).then_some(at)
     }
 

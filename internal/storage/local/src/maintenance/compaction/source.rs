@@ -102,7 +102,7 @@ impl<'a> Source<'a> {
             return Err(self.damaged(&"a batch has the wrong offset"));
         }
         let is_large = header.length > LARGE_BATCH;
-        if is_large && !crc_matches(|buf, at| self.file.read_at(buf, at), self.at, &header)? {
+        if is_large && !crc_matches(&self.file, self.at, &header)? {
             return Err(self.damaged(&"a batch does not match its CRC"));
         }
         self.loan = is_large.then(|| self.cleaner.arena.loan(2 * header.length));

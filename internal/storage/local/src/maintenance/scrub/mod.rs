@@ -5,10 +5,8 @@
 //! | `scrubber` | the thread: its rounds, its rate, and the segments |
 //! | `wal` | its check of the ring |
 //! | `sealed` | its check of sealed files and their directories |
-//! | `healing` | lets the bucket replace the damage |
 //! | `progress` | the file that lets a restart continue the round |
 
-mod healing;
 mod progress;
 mod scrubber;
 mod sealed;

@@ -313,17 +313,18 @@ impl Rounds {
 
     fn examine(&mut self, log: LogId, base: Offset) -> Result<(), Stopping> {
         let (Self { scrubber, rate, .. }, number) = (&*self, base.0.cast_unsigned());
-        let (examined, path) = if log == WAL_FILES {
-            (
-                scrubber.examine_and_heal(log, base, &|| scrubber.examine_sealed(number, *rate)),
-                scrubber.files.sealed.path(FileName::Wal(number)),
-            )
-        } else {
-            (
-                scrubber.examine_and_heal(log, base, &|| scrubber.examine(log, base, *rate)),
-                scrubber.files.path(log, base, Part::Log),
-            )
+        let Scrubber { files, remote, readers, logs, .. } = scrubber;
+        let path = match log {
+            WAL_FILES => files.sealed.path(FileName::Wal(number)),
+            _ => files.path(log, base, Part::Log),
         };
+        let examine = || match log {
+            WAL_FILES => scrubber.examine_sealed(number, *rate),
+            _ => scrubber.examine(log, base, *rate),
+        };
+        let examined = remote
+            .as_ref()
+            .map_or_else(examine, |it| it.examine_and_heal(readers, logs, log, base, &examine));
         if !self.scrubber.note_read(&path.to_string_lossy(), examined)? {
             self.unreadable.insert((log, base));
         }

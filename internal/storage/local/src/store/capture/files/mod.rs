@@ -4,11 +4,7 @@
 //! |---|---|
 //! | `snapshot` | the files of one checkpoint, and their pins |
 //! | `reader` | compares a file with its copy, and verifies the bytes that the copy lacks |
-//! | `healer` | replaces damaged batches by those of the cuts |
-//! | `gaps` | finds their places in a segment |
 
-mod gaps;
-mod healer;
 mod reader;
 mod snapshot;
 
@@ -28,11 +24,13 @@ use ottla_storage_state::catalog::FileName;
 use parking_lot::Mutex;
 
 pub use self::{
-    healer::Healer,
     reader::{FileError, FileReader},
     snapshot::{Coverage, FileGroup, LocalFile, Snapshot},
 };
-use crate::{commit::Control, log::DamagedRange, store::LogStore, work_queues::CheckpointRequest};
+pub use crate::bucket::Healer;
+use crate::{
+    bucket::open_sealed, commit::Control, log::DamagedRange, store::LogStore, work_queues::CheckpointRequest,
+};
 
 const POLL: Duration = Duration::from_millis(5);
 /// After these times, a base does without the flush. Its cut then has the batches.
@@ -78,7 +76,8 @@ impl Files {
 
     /// Begins to heal files whose readers have returned [`FileError::Damaged`].
     pub fn healer(&self, damaged: &[FileName]) -> io::Result<Healer<'_>> {
-        Healer::begin(&self.store, damaged)
+        let remote = self.store.remote_files().ok_or(io::ErrorKind::Unsupported)?;
+        Healer::begin(remote, &self.store.readers, &self.store.logs, damaged)
     }
 
     /// Whether damage was found since the last snapshot, and is not healed.
@@ -107,7 +106,7 @@ impl Files {
     /// Opens the file that has this name now. Reading fails if it is remote.
     pub fn open(&self, name: FileName) -> Option<Arc<dyn DiskFile>> {
         let readers = &self.store.readers;
-        let FileName::Segment(log, base, part) = name else { return reader::open_sealed(readers, name).ok() };
+        let FileName::Segment(log, base, part) = name else { return open_sealed(readers, name).ok() };
         let log = self.store.logs.lock().get(&log)?.clone();
         let segment = log.segment_at(base)?;
         reader::open_part(readers, &segment, part).ok()

@@ -1,26 +1,26 @@
 //! Reads the bytes of a file that its copy lacks, and verifies them.
 //!
 //! Damage marks the copy, and the reading goes on. Lost bytes read as zeros, so the batches after them keep their positions.
-//! The caller uploads such bytes only if [healing](super::healer::Healer) has found no better ones.
+//! The caller uploads such bytes only if [healing](crate::bucket::heal::from_cuts::Healer) has found no better ones.
 
 use std::{
     io::{self, ErrorKind},
-    path::PathBuf,
     sync::Arc,
 };
 
-use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{Access, DiskFile, FileKind, Log};
+use ottla_records::{Offset, TimestampMs};
+use ottla_storage::{DiskFile, Log};
 use ottla_storage_files::{
-    disk::{PIECE, is_bad_block, read_around_bad_blocks},
+    disk::{PIECE, WithoutBadBlocks, is_intact, read_around_bad_blocks},
     sealed::{Directory, SealedFile, has_directory},
-    segment::{Found, Part, Walk},
+    segment::{Found, Part, Walk, header_at},
     wal::{FileHeader, WalFile},
 };
 use ottla_storage_state::catalog::{CatalogFile, FileId, FileName};
 
 use super::snapshot::{FileGroup, LocalFile, Origin, UnsortedStarts};
 use crate::{
+    bucket::open_sealed,
     log::{LocalLog, Readers, TailEntry, read_batch},
     schedule::Backlog,
     segment::Segment,
@@ -129,7 +129,7 @@ impl<'a> FileReader<'a> {
         copy.modified = readers
             .files
             .disk()
-            .modified(&path(readers, local.name))
+            .modified(&local.name.path(&readers.files.data_dir()))
             .unwrap_or_else(|_| readers.clock.wall());
         let mut reader = Self {
             copy,
@@ -166,14 +166,14 @@ impl<'a> FileReader<'a> {
         let (Some(segment), Some(file), false) = (&self.segment, &self.file, self.has_read) else {
             return Ok(false);
         };
-        let mut last = [0; HEADER_SIZE];
+        let mut last = None;
         if self.rest() == 0 && !segment.has_gaps() && !self.copy.is_damaged {
-            read_around_bad_blocks(file.as_ref(), &mut last, self.copy.identity.last_batch)?;
+            last = header_at(&WithoutBadBlocks(file.clone()), self.copy.identity.last_batch)?;
         }
         let is_cut = self.local.len < self.copy.len;
         let (start, first) = log.view(|view| (view.log_start, view.segments.first().map(|it| it.base())));
         Ok(is_cut
-            || BatchHeader::parse(&last).is_ok_and(|it| it.next_offset() < end)
+            || last.is_some_and(|it| it.next_offset() < end)
             || (first == Some(segment.base()) && start < segment.base()))
     }
 
@@ -298,35 +298,4 @@ pub(super) fn open_part(
     part: Part,
 ) -> io::Result<Arc<dyn DiskFile>> {
     if part == Part::Log { Ok(Arc::new(readers.open_log(segment)?)) } else { readers.files.of(segment, part) }
-}
-
-/// Opens by the name, which a pinned file keeps after its release. A file that somebody has removed may still be open.
-pub(super) fn open_sealed(readers: &Readers, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
-    let sealed = &readers.files.sealed;
-    readers.files.disk().open(&path(readers, name), Access::Read, FileKind::Cached).or_else(
-        |error| match name {
-            FileName::Sealed(number) => {
-                Ok(sealed.wal_file(sealed.by_number(number).ok_or(error)?.sequence)?.file.clone())
-            }
-            FileName::Directory(number) => Ok(sealed.directory(number)?.file),
-            FileName::Segment(..) => Err(error),
-        },
-    )
-}
-
-fn path(readers: &Readers, name: FileName) -> PathBuf {
-    name.path(&readers.files.root().with_file_name(""))
-}
-
-/// Turns the errors that mean damage into `false`. Others, such as too many open files, say nothing about the bytes.
-pub(super) fn is_intact(checked: io::Result<bool>) -> io::Result<bool> {
-    match checked {
-        Err(error)
-            if is_bad_block(&error)
-                || matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) =>
-        {
-            Ok(false)
-        }
-        checked => checked,
-    }
 }

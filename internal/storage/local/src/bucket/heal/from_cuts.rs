@@ -10,32 +10,28 @@ use std::{
 };
 
 use ottla_lean::SortedMap;
-use ottla_records::{BatchHeader, LogId, Offset, batch::HEADER_SIZE};
-use ottla_storage::{Access, BLOCK, DiskFile, FileKind, Log, conditions::Case};
+use ottla_records::{BatchHeader, LogId, Offset};
+use ottla_storage::{Access, BLOCK, DiskFile, FileKind, Log};
 use ottla_storage_files::{
-    causes::DISK_UNRELIABLE,
-    disk::{RemoteError, read_around_bad_blocks},
+    disk::{RemoteError, is_intact, read_around_bad_blocks},
     sealed::{Directory, Unsorted},
-    segment::Part,
+    segment::{Part, header_at, whole_batches},
     wal::{FileHeader, WalFile},
 };
 use ottla_storage_state::catalog::FileName;
 
-use super::{
-    gaps::{Gap, find_gaps},
-    reader::{is_intact, open_sealed},
-};
+use super::gaps::{Gap, find_gaps};
 use crate::{
-    bucket::RemoteFiles,
-    log::{LocalLog, Location, TailEntry, WAL_FILES, read_batch},
+    bucket::{RemoteFiles, open_sealed},
+    log::{LocalLog, Location, Logs, Readers, TailEntry, WAL_FILES, read_batch},
     segment::Segment,
-    store::LogStore,
     wal::sealed,
 };
 
 /// One attempt to heal some files.
 pub struct Healer<'a> {
-    store: &'a LogStore,
+    readers: &'a Readers,
+    logs: &'a Logs,
     remote: Arc<RemoteFiles>,
     /// The damaged files. Only those of `.log` files have gaps.
     damaged: HashMap<FileName, Vec<Gap>>,
@@ -46,12 +42,15 @@ pub struct Healer<'a> {
 }
 
 impl<'a> Healer<'a> {
-    pub(super) fn begin(store: &'a LogStore, names: &[FileName]) -> io::Result<Self> {
-        let (remote, (damaged, written_bytes)) =
-            (store.remote_files().ok_or(ErrorKind::Unsupported)?, Default::default());
+    pub(crate) fn begin(
+        remote: Arc<RemoteFiles>,
+        readers: &'a Readers,
+        logs: &'a Logs,
+        names: &[FileName],
+    ) -> io::Result<Self> {
+        let (damaged, written_bytes, extended) = Default::default();
         let has_sealed_damage = names.iter().any(|name| name.log().is_none());
-        let mut healer =
-            Self { store, remote, damaged, has_sealed_damage, written_bytes, extended: HashSet::new() };
+        let mut healer = Self { readers, logs, remote, damaged, has_sealed_damage, written_bytes, extended };
         for name in names {
             healer.examine(*name).map_err(|error| io::Error::other(format!("{name}: {error}")))?;
         }
@@ -62,11 +61,9 @@ impl<'a> Healer<'a> {
     }
 
     /// Takes whole batches of a log, in the order of their offsets.
-    pub fn offer(&mut self, id: LogId, mut bytes: &[u8]) -> io::Result<()> {
-        let Some(log) = self.store.logs.live(id) else { return Ok(()) };
-        while let Ok(header) = BatchHeader::parse(bytes)
-            && let Some(batch) = bytes.split_off(..header.length)
-        {
+    pub fn offer(&mut self, id: LogId, bytes: &[u8]) -> io::Result<()> {
+        let Some(log) = self.logs.live(id) else { return Ok(()) };
+        for (header, batch) in whole_batches(bytes) {
             if let Err(error) = self.place(&log, &header, batch)
                 && !RemoteError::is_not_local(&error)
                 && !log.is_deleted()
@@ -84,11 +81,11 @@ impl<'a> Healer<'a> {
 
     /// Makes the healed files durable. Returns whether there are any.
     pub fn finish(self) -> io::Result<bool> {
-        let readers = &self.store.readers;
+        let readers = self.readers;
         for (name, bytes) in &self.written_bytes {
             if let FileName::Sealed(number) = *name {
                 is_intact(open_sealed(readers, *name).and_then(|file| Ok(file.sync().map(|()| true)?)))?;
-                self.store.scrub.damage.suspect(WAL_FILES, Offset(number.cast_signed()));
+                readers.damage.suspect(WAL_FILES, Offset(number.cast_signed()));
             } else if let Some((log, segment)) = self.segment(*name) {
                 readers.files.of(&segment, Part::Log)?.sync()?;
                 // The pieces may fit only now, and a file that was missing needs them.
@@ -99,14 +96,13 @@ impl<'a> Healer<'a> {
                 }
                 readers.suspect(&segment);
             }
-            let detail = format!("{bytes} bytes were replaced from the bucket");
-            self.store.conditions().raise(&DISK_UNRELIABLE, Case::new(&name.to_string(), &detail));
+            self.remote.report_healed(*name, *bytes);
         }
         Ok(!self.written_bytes.is_empty())
     }
 
     fn examine(&mut self, name: FileName) -> io::Result<()> {
-        let files = &self.store.readers.files;
+        let files = &self.readers.files;
         if let FileName::Directory(number) = name {
             // If this fails, so do the lookups of its batches.
             let _ = files.sealed.replace_directory(number, &io::Error::other("it is damaged or missing"));
@@ -135,7 +131,7 @@ impl<'a> Healer<'a> {
     }
 
     fn create_if_missing(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<()> {
-        let (files, _writing) = (&self.store.readers.files, log.write_lock());
+        let (files, _writing) = (&self.readers.files, log.write_lock());
         let is_missing = files.of(segment, Part::Log).is_err_and(|error| error.kind() == ErrorKind::NotFound);
         if !is_missing || log.is_deleted() || log.view(|view| view.end_of(segment).is_none()) {
             return Ok(());
@@ -155,9 +151,8 @@ impl<'a> Healer<'a> {
     /// The position and the offset of the first batch that the copy of a `.log` file lacks.
     fn end_of_pieces(&self, name: FileName) -> io::Result<Option<(u64, Offset)>> {
         let Some(row) = self.remote.catalog.file(name)? else { return Ok(None) };
-        let (at, len, mut header) = (row.identity.last_batch, row.len, [0; HEADER_SIZE]);
-        self.remote.open_copy(row).read_at(&mut header, at)?;
-        Ok(BatchHeader::parse(&header).ok().map(|last| match at + last.length as u64 {
+        let (at, len) = (row.identity.last_batch, row.len);
+        Ok(header_at(&*self.remote.open_copy(row), at)?.map(|last| match at + last.length as u64 {
             end if end <= len => (end, last.next_offset()),
             _ => (at, last.base_offset),
         }))
@@ -253,7 +248,7 @@ impl<'a> Healer<'a> {
         if offset != gap.offsets.start || (end > gap.bytes.end && !may_grow) {
             return Err(io::Error::other(format!("its position in {} is unknown", name(Part::Log))));
         }
-        overwrite(self.store.readers.files.of(segment, Part::Log)?.as_ref(), len, at, batch)?;
+        overwrite(self.readers.files.of(segment, Part::Log)?.as_ref(), len, at, batch)?;
         (gap.bytes, gap.offsets.start) = (end..end.max(gap.bytes.end), header.next_offset());
         if end > len {
             segment.extend(end, header.max_timestamp);
@@ -269,7 +264,7 @@ impl<'a> Healer<'a> {
         header: &BatchHeader,
         batch: &[u8],
     ) -> io::Result<Option<FileName>> {
-        let (disk, sealed) = (self.store.readers.files.disk(), &self.store.readers.files.sealed);
+        let (disk, sealed) = (self.readers.files.disk(), &self.readers.files.sealed);
         let listed =
             sealed.batches(log, unsorted, header.base_offset).next().ok_or(ErrorKind::NotFound)??;
         let file = sealed.get(listed.file).ok_or(ErrorKind::NotFound)?;
@@ -295,7 +290,7 @@ impl<'a> Healer<'a> {
 
     fn segment(&self, name: FileName) -> Option<(Arc<LocalLog>, Arc<Segment>)> {
         let FileName::Segment(id, base, _) = name else { return None };
-        let log = self.store.logs.live(id)?;
+        let log = self.logs.live(id)?;
         log.segment_at(base).map(|segment| (log, segment))
     }
 }

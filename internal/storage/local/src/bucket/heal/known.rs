@@ -9,66 +9,48 @@ use ottla_storage_files::{
     segment::Part,
 };
 
-use super::scrubber::Scrubber;
 use crate::{
     bucket::RemoteFiles,
-    log::{DamagedFile, WAL_FILES},
+    log::{DamagedFile, KnownDamage, Logs, Readers, WAL_FILES},
     wal::FileName,
 };
 
-impl Scrubber {
+impl RemoteFiles {
     /// Calls `examine` for a segment or a sealed file, and heals its damage. Known damage comes first, because consumers wait for
     /// it, and an examination takes minutes.
-    pub(super) fn examine_and_heal(
+    pub(crate) fn examine_and_heal(
         &self,
+        readers: &Readers,
+        logs: &Logs,
         log: LogId,
         base: Offset,
         examine: &dyn Fn() -> io::Result<()>,
     ) -> io::Result<()> {
-        let Some(remote) = &self.remote else { return examine() };
         let heal = |files: &[DamagedFile]| {
             files.iter().try_fold(false, |has_changed, file| {
-                io::Result::Ok(self.heal(remote, log, *file)? || has_changed)
+                io::Result::Ok(self.heal(readers, logs, log, *file)? || has_changed)
             })
         };
         let examine =
             || examine().or_else(|error| if RemoteError::is_not_local(&error) { Ok(()) } else { Err(error) });
-        let known = self.damaged_files(log, base);
+        let known = damaged_files(&readers.damage, log, base);
         heal(&known)?;
         examine()?;
-        let mut found = self.damaged_files(log, base);
+        let mut found = damaged_files(&readers.damage, log, base);
         found.retain(|file| !known.contains(file));
         if heal(&found)? { examine() } else { Ok(()) }
     }
 
-    fn damaged_files(&self, log: LogId, base: Offset) -> Vec<DamagedFile> {
-        let (ranges, number) = (self.state.damage.ranges(), base.0.cast_unsigned());
-        let is_listed = |file: &DamagedFile| {
-            ranges.iter().any(|range| range.file == *file && range.suspect() == (log, base))
-        };
-        if log != WAL_FILES {
-            return Part::ALL
-                .into_iter()
-                .map(|part| DamagedFile::Segment(base, part))
-                .filter(is_listed)
-                .collect();
-        }
-        let is_awaited =
-            self.state.damage.sealed_to_heal.lock().as_ref().is_some_and(|files| files.contains_key(&number));
-        Vec::from_iter(Some(DamagedFile::Wal(number)).filter(|file| is_awaited || is_listed(file)))
-    }
-
     /// Returns whether the file has changed. Fails if a later attempt may succeed.
-    fn heal(&self, remote: &RemoteFiles, log: LogId, file: DamagedFile) -> io::Result<bool> {
-        let sealed = &self.files.sealed;
+    fn heal(&self, readers: &Readers, logs: &Logs, log: LogId, file: DamagedFile) -> io::Result<bool> {
+        let sealed = &readers.files.sealed;
         let healed = match file {
             DamagedFile::Wal(number) => {
-                sealed.by_number(number).map(|file| remote.heal_sealed(&self.files, file))
+                sealed.by_number(number).map(|file| self.heal_sealed(&readers.files, file))
             }
-            DamagedFile::Segment(base, part) => self
-                .logs
+            DamagedFile::Segment(base, part) => logs
                 .live(log)
-                .and_then(|log| Some(remote.heal_segment(&self.files, &log, &*log.segment_at(base)?, part))),
+                .and_then(|log| Some(self.heal_segment(&readers.files, &log, &*log.segment_at(base)?, part))),
         };
         let has_changed = match healed.unwrap_or(Ok(false)) {
             Err(error) if Stopping::is_cause_of(&error) => return Err(error),
@@ -87,7 +69,7 @@ impl Scrubber {
             if has_changed {
                 sealed.close(FileName::Wal(number));
             }
-            if let Some(files) = self.state.damage.sealed_to_heal.lock().as_mut() {
+            if let Some(files) = readers.damage.sealed_to_heal.lock().as_mut() {
                 files.insert(number, true);
                 files.retain(|other, _| {
                     !(has_changed && *other == number) && sealed.by_number(*other).is_some()
@@ -96,4 +78,19 @@ impl Scrubber {
         }
         Ok(has_changed)
     }
+}
+
+fn damaged_files(damage: &KnownDamage, log: LogId, base: Offset) -> Vec<DamagedFile> {
+    let (ranges, number) = (damage.ranges(), base.0.cast_unsigned());
+    let is_listed =
+        |file: &DamagedFile| ranges.iter().any(|range| range.file == *file && range.suspect() == (log, base));
+    if log != WAL_FILES {
+        return Part::ALL
+            .into_iter()
+            .map(|part| DamagedFile::Segment(base, part))
+            .filter(is_listed)
+            .collect();
+    }
+    let is_awaited = damage.sealed_to_heal.lock().as_ref().is_some_and(|files| files.contains_key(&number));
+    Vec::from_iter(Some(DamagedFile::Wal(number)).filter(|file| is_awaited || is_listed(file)))
 }

@@ -5,7 +5,7 @@ use std::{io, ops::Range, sync::Arc};
 use ottla_records::Offset;
 use ottla_storage::DiskFile;
 use ottla_storage_files::{
-    disk::read_around_bad_blocks,
+    disk::WithoutBadBlocks,
     segment::{Fault, Found, Walk},
 };
 
@@ -53,18 +53,4 @@ pub(super) fn find_gaps(
     }
     add(from, (len, offsets.end));
     Ok(gaps)
-}
-
-/// Reads bad blocks as zeros.
-#[derive(Debug)]
-struct WithoutBadBlocks(Arc<dyn DiskFile>);
-
-impl DiskFile for WithoutBadBlocks {
-    fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        read_around_bad_blocks(self.0.as_ref(), buf, at)
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
 }
