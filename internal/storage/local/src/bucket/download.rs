@@ -156,7 +156,7 @@ impl Downloader {
 
     /// How many bytes downloads may add to the disk.
     fn room(&self) -> io::Result<u64> {
-        Ok(DiskUsage::of(self.files.disk().space(self.files.root())?).download_bytes_max(self.disk_percent))
+        Ok(DiskUsage { percent: self.disk_percent, ..self.files.usage()? }.plan().download_bytes_max)
     }
 
     fn download_group(&mut self, group: &[&CatalogFile]) -> io::Result<()> {

@@ -54,6 +54,6 @@ impl BackupHold {
 
     fn may_hold(&self) -> bool {
         matches!(File::open(&self.dir).map(DirLock::take), Ok(Err(TryLockError::WouldBlock)))
-            && self.disk.space(&self.dir).map(DiskUsage::of).is_ok_and(DiskUsage::holds_for_backup)
+            && self.disk.space(&self.dir).is_ok_and(|space| DiskUsage::of(space).plan().holds_for_backup)
     }
 }

@@ -2,7 +2,7 @@
 
 use ottla_storage::Random;
 
-use crate::{options::Sorting, space::DiskUsage};
+use crate::{options::Sorting, space::SortPlan};
 
 /// Dead records in up to this many files are no reason to slow producers down.
 const DEAD_FILES_MIN: u64 = 16;
@@ -31,7 +31,7 @@ pub(super) struct Load {
     /// Whether records were deleted since the disk became nearly full.
     pub(super) has_deletions: bool,
     /// For the file system of the segments.
-    pub(super) plan: DiskUsage,
+    pub(super) plan: SortPlan,
     /// Set while the disk is near `log.retention.disk.percent`.
     pub(super) copy_bytes_max: Option<u64>,
     /// The sealed files that are still needed. A long one counts several times.
@@ -83,12 +83,12 @@ impl Policy {
     }
 
     pub(super) fn is_space_short(&self, load: &Load) -> bool {
-        load.is_full || !load.plan.may_postpone(self.file_len)
+        load.is_full || !load.plan.may_postpone
     }
 
     /// How many files may be sorted together. Their records lie on the disk twice until the files are removed.
     pub(super) fn window_files_max(&self, load: &Load) -> usize {
-        let bytes = load.plan.sorting_window_bytes().min(load.copy_bytes_max.unwrap_or(u64::MAX));
+        let bytes = load.plan.window_bytes.min(load.copy_bytes_max.unwrap_or(u64::MAX));
         usize::try_from(bytes / self.file_len.max(1)).unwrap_or(usize::MAX).max(1)
     }
 
@@ -96,7 +96,7 @@ impl Policy {
     /// sorting must gain space, or not depend on the reserve.
     pub(super) fn sorts_on_full_disk(&self, load: &Load) -> bool {
         let gains_space = load.has_deletions || load.live_bytes < load.files * self.file_len / 8 * 7;
-        load.is_full && (gains_space || load.plan.sorts_without_reserve(self.file_len))
+        load.is_full && (gains_space || load.plan.works_without_reserve)
     }
 
     fn by_load(&self, load: &Load) -> Decision {
@@ -106,7 +106,7 @@ impl Policy {
             || self.is_space_short(load);
         let dead = bytes.saturating_sub(load.live_bytes + DEAD_FILES_MIN * self.file_len);
         // If most bytes are dead, sorting the others costs less than a second write of all would have.
-        let is_urgent = is_at_limit || load.is_space_wanted || dead > load.live_bytes.min(load.plan.free);
+        let is_urgent = is_at_limit || load.is_space_wanted || dead > load.live_bytes.min(load.plan.dead_max);
         let percent = if is_urgent {
             Decision::URGENT
         } else if dead > bytes / 8 {
@@ -125,6 +125,7 @@ impl Policy {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::space::DiskUsage;
 
     #[test]
     fn a_load_that_has_used_up_wal_max_is_not_postponed_again() {
@@ -144,9 +145,10 @@ mod tests {
     fn a_saturated_disk_sorts_only_for_space_or_memory() {
         let policy =
             Policy { sorting: Sorting::ByLoad, file_len: 10, max_bytes: 20_000, arena_bytes: 4 << 20 };
+        let with_free = |free| DiskUsage { wal_file_len: 10, ..DiskUsage::of((free, 1 << 30)) }.plan().sort;
         let busy = Load {
             is_saturated: true,
-            plan: DiskUsage::of((1 << 20, 1 << 30)),
+            plan: with_free(1 << 20),
             files: 1000,
             live_bytes: 9500,
             ..Load::default()
@@ -156,9 +158,9 @@ mod tests {
             (Load { is_saturated: false, ..busy }, (false, true, 0)),
             (Load { live_bytes: 7000, ..busy }, (true, false, 6)),
             (Load { live_bytes: 4000, ..busy }, (true, true, 300)),
-            (Load { live_bytes: 7000, plan: DiskUsage::of((2000, 1 << 30)), ..busy }, (true, true, 300)),
+            (Load { live_bytes: 7000, plan: with_free(2000), ..busy }, (true, true, 300)),
             (Load { is_space_wanted: true, ..busy }, (true, true, 300)),
-            (Load { plan: DiskUsage::of((1000, 1 << 30)), ..busy }, (false, true, 300)),
+            (Load { plan: with_free(1000), ..busy }, (false, true, 300)),
             (Load { aborted: 4000, ..busy }, (false, true, 300)),
             (Load { has_reached_max: true, ..busy }, (false, true, 300)),
         ] {

@@ -159,10 +159,10 @@ impl Sorter {
     fn measure_space(&self, load: &mut Load, list: &[SealedFile]) {
         let space = &self.files.sealed.space;
         // An idle broker must not keep asking its disk.
-        load.plan = match load.is_saturated || !list.is_empty() {
-            true => self.files.disk().space(self.files.root()).map(DiskUsage::of).unwrap_or_default(),
-            false => DiskUsage { free: u64::MAX, size: u64::MAX },
-        };
+        let is_idle = !load.is_saturated && list.is_empty();
+        let usage = if is_idle { Ok(DiskUsage::of((u64::MAX, u64::MAX))) } else { self.files.usage() };
+        let plan = |usage| DiskUsage { wal_file_len: self.policy.file_len, ..usage }.plan().sort;
+        load.plan = usage.map(plan).unwrap_or_default();
         load.copy_bytes_max = Some(space.copy_bytes_max.load(Ordering::Acquire)).filter(|bytes| *bytes > 0);
         load.is_full = space.is_full();
         load.is_space_wanted = space.is_wanted.load(Ordering::Acquire);

@@ -16,7 +16,7 @@ use ottla_storage_files::segment::{Part, file_name, is_temporary, parse_name};
 use parking_lot::Mutex;
 
 use super::{Segment, writeback::Writeback};
-use crate::{schedule::Gate, wal::SealedFiles};
+use crate::{schedule::Gate, space::DiskUsage, wal::SealedFiles};
 
 /// The segment files of a data directory. Keeps as many of them open as configured.
 ///
@@ -120,6 +120,11 @@ impl SegmentFiles {
 
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.root.with_file_name("")
+    }
+
+    /// Measures the file system of the logs.
+    pub(crate) fn usage(&self) -> io::Result<DiskUsage> {
+        self.disk.space(&self.root).map(DiskUsage::of)
     }
 
     /// The directory of a log.

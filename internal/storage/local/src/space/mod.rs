@@ -6,7 +6,10 @@ mod segment_sizes;
 mod watched_disk;
 
 pub(crate) use self::{
-    plan::{DiskUsage, EvictionPlan, Levels, URGENT_BYTES_MIN, cleaner_free_min, sorting_reserve_bytes},
+    plan::{
+        DeletionPlan, DiskUsage, EvictionPlan, Plan, RecordUsage, SortPlan, URGENT_BYTES_MIN,
+        sorting_reserve_bytes,
+    },
     reserve::Space,
     segment_sizes::SegmentSizes,
     watched_disk::WatchedDisk,

@@ -1,4 +1,4 @@
-//! The plan for disk space: what to sort, evict, delete or refuse. There is no I/O, lock or clock here.
+//! [`DiskUsage::plan`] decides what to sort, evict, delete or refuse. There is no I/O, lock or clock here.
 //!
 //! The table shows what happens as a disk of 100 GiB fills, with a *limit* (`log.retention.disk.percent`) of 90.
 //! Other sizes and limits change it. Without a limit, eviction assumes 100, and the rows with * do not apply.
@@ -20,7 +20,9 @@
 //! | varies | the record and one WAL file | A record that needs a WAL file of its own is refused. |
 //! | 0 | a write or the reserve finds no space or inode | The disk is full: records and new topics are refused. Dead letters may use 1/4 of the reserve, groups 1/2, and deletions all. Sorting has its own part. |
 //!
-//! The disk takes records again when the reserve is complete, and [`DiskUsage::reserve_bytes`] are free besides.
+//! The disk takes records again when the reserve is complete, and [`Plan::reserve_bytes`] are free besides.
+
+use ottla_storage_files::wal::{FILE_LEN, RING_BYTES_MAX};
 
 /// The smallest reserve: enough for the state database to mark topics as deleted, and for the checkpoint of a start.
 pub(super) const RESERVE_MIN: u64 = 4 << 20;
@@ -31,14 +33,67 @@ pub(super) const SORTING_MAX: u64 = 512 << 20;
 pub(super) const STEP: u64 = 1 << 20;
 /// The reserve has space for this many files: for copies whose files are not free yet, for a directory, and for the ring.
 const RESERVE_FILES: u64 = 8;
+/// This many steps of the newest records stay even above the limit, so that consumers get them.
+const NEWEST_STEPS: u64 = 2;
 /// Eviction never closes a smaller segment, even if space is short. This is also the least growth between two checks of eviction.
 pub(crate) const URGENT_BYTES_MIN: u64 = 64 << 10;
 
-/// One measurement of a file system, in bytes. Its methods derive the limits from it; `file_len` is the length of a WAL file.
-#[derive(Clone, Copy, Debug, Default)]
+/// All that the plan depends on, in bytes.
+#[derive(Clone, Copy)]
 pub(crate) struct DiskUsage {
     pub(crate) free: u64,
     pub(crate) size: u64,
+    /// Removed files and copies that will soon be free.
+    pub(crate) freeing: u64,
+    pub(crate) wal_file_len: u64,
+    /// `log.retention.disk.percent`.
+    pub(crate) percent: Option<u8>,
+    /// Only retention counts the logs. Without this, the plan deletes nothing.
+    pub(crate) records: Option<RecordUsage>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RecordUsage {
+    /// The space that the tails will need in segments.
+    pub(crate) pending: u64,
+    /// Stored or pending, in the logs whose records may be deleted.
+    pub(crate) expendable: u64,
+    /// Deleted logs, unneeded sealed files, and segments that wait for their eviction.
+    pub(crate) leaving: u64,
+    /// Recent deletions that the file system may still report as used.
+    pub(crate) unreported: u64,
+    /// The live records in sealed files; `None` without such files.
+    pub(crate) unsorted: Option<u64>,
+    /// The rest of those files, which only sorting can free.
+    pub(crate) dead: u64,
+}
+
+pub(crate) struct Plan {
+    pub(crate) sort: SortPlan,
+    pub(crate) evict: EvictionPlan,
+    pub(crate) delete: Option<DeletionPlan>,
+    /// Whether the limit may wait for a transaction or a compaction.
+    pub(crate) can_wait: bool,
+    /// The free bytes that compaction leaves to producers. Retention only copies on a nearly full disk, so it leaves less.
+    pub(crate) compaction_free_min: u64,
+    pub(crate) retention_free_min: u64,
+    pub(crate) download_bytes_max: u64,
+    pub(crate) holds_for_backup: bool,
+    pub(crate) fits_short_file: bool,
+    /// A record that needs a longer WAL file of its own is refused.
+    pub(crate) large_file_max: u64,
+    pub(crate) default_ring_bytes: u64,
+    /// The length of the reserve, without the part for sorting.
+    pub(super) reserve_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SortPlan {
+    pub(crate) may_postpone: bool,
+    /// Sorting is urgent if sealed files hold more dead bytes.
+    pub(crate) dead_max: u64,
+    pub(crate) window_bytes: u64,
+    pub(crate) works_without_reserve: bool,
 }
 
 /// The amounts for eviction, in bytes.
@@ -55,27 +110,67 @@ pub(crate) struct EvictionPlan {
     pub(crate) temporary_max: u64,
 }
 
-/// The thresholds that follow from `log.retention.disk.percent`, in bytes.
-pub(crate) struct Levels {
+/// How to keep `log.retention.disk.percent`, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct DeletionPlan {
     pub(crate) limit: u64,
     /// Deletion becomes urgent this far above the limit.
-    pub(crate) tolerance: u64,
+    tolerance: u64,
     /// The disk is measured each time that the logs have grown by this much. It stays this far below the limit.
     pub(crate) step: u64,
-    /// This much of the newest records stays even above the limit, so that consumers get them.
-    pub(crate) newest: u64,
+    /// The disk will hold this much when the flusher, the remover and eviction have done their work.
+    pub(crate) expected: u64,
+    pub(crate) is_due: bool,
+    pub(crate) hurries_remover: bool,
+    pub(crate) sorts_in_steps: bool,
+    pub(crate) sorts_dead_records: bool,
+    /// Whether younger records go while a transaction holds the oldest ones.
+    pub(crate) passes_transactions: bool,
+    /// The space that the expendable logs share.
+    pub(crate) log_space: u64,
+    /// How much of large segments retention may copy. Producers get the rest of the free space meanwhile.
+    pub(crate) copy_bytes_max: u64,
 }
 
 impl DiskUsage {
-    /// Takes the result of `Disk::space`.
+    /// Takes the result of `Disk::space`. The caller adds what else it knows.
     pub(crate) fn of((free, size): (u64, u64)) -> Self {
-        Self { free, size }
+        Self { free, size, freeing: 0, wal_file_len: FILE_LEN, percent: None, records: None }
     }
 
-    /// `freeing` bytes count as free. If the file system reports no size, only local retention applies.
-    pub(crate) fn eviction(self, percent: u64, freeing: u64) -> EvictionPlan {
-        let limit = if self.size == 0 { u64::MAX / 2 } else { self.size / 100 * percent };
-        let used = self.size.saturating_sub(self.free + freeing);
+    pub(crate) fn plan(self) -> Plan {
+        let Self { free, size, wal_file_len, percent, records, .. } = self;
+        let above_limit =
+            percent.map_or(0, |it| (size / 100).saturating_mul(105_u8.saturating_sub(it).into()));
+        let compaction_free_min = (size / 16).min(64 << 20);
+        let plan = Plan {
+            sort: SortPlan {
+                may_postpone: free >= 128 * wal_file_len,
+                dead_max: free,
+                window_bytes: free / 8,
+                works_without_reserve: free >= RESERVE_FILES / 2 * wal_file_len,
+            },
+            evict: self.eviction(),
+            delete: None,
+            can_wait: free > size / 32,
+            compaction_free_min,
+            retention_free_min: compaction_free_min / 8,
+            download_bytes_max: free.saturating_sub((size / 5).min(4 << 30).max(above_limit)),
+            holds_for_backup: free >= 1 << 30,
+            fits_short_file: free >= 4 * wal_file_len,
+            large_file_max: free.saturating_sub(wal_file_len),
+            default_ring_bytes: (size / 20).clamp(32 << 20, RING_BYTES_MAX),
+            reserve_bytes: (size / 64).clamp(RESERVE_MIN, RESERVE_MAX).next_multiple_of(STEP),
+        };
+        let known = percent.zip(records).filter(|_| size > 0);
+        Plan { delete: known.map(|(percent, records)| self.deletion(percent, records, &plan)), ..plan }
+    }
+
+    /// If the file system reports no size, only local retention applies.
+    fn eviction(self) -> EvictionPlan {
+        let limit =
+            if self.size == 0 { u64::MAX / 2 } else { self.size / 100 * self.percent.map_or(100, u64::from) };
+        let used = self.size.saturating_sub(self.free + self.freeing);
         let room = limit.saturating_sub(used).max(self.free / 4);
         // The last quarter takes new records while the bucket is behind.
         let excess = used.saturating_sub(limit / 100 * 75);
@@ -83,60 +178,40 @@ impl DiskUsage {
         EvictionPlan { excess, room, step_bytes, waiting_max: room / 4, temporary_max: self.free / 4 }
     }
 
-    pub(crate) fn download_bytes_max(self, percent: Option<u8>) -> u64 {
-        let for_limit = percent.map_or(0, |percent| self.size / 100 * 105_u64.saturating_sub(percent.into()));
-        self.free.saturating_sub((self.size / 5).min(4 << 30).max(for_limit))
-    }
-
-    pub(crate) fn levels(self, percent: u8, file_len: u64) -> Levels {
+    fn deletion(self, percent: u8, records: RecordUsage, plan: &Plan) -> DeletionPlan {
+        let RecordUsage { pending, expendable, leaving, unreported, unsorted, dead } = records;
         let wanted = u64::try_from(u128::from(self.size) * u128::from(percent) / 100).unwrap_or(u64::MAX);
         // With less free space, a disk that was full once would never take records again.
-        let limit = wanted.min(self.size - (2 * self.reserve_bytes() + file_len).min(self.size / 4));
+        let limit = wanted.min(self.size - (2 * plan.reserve_bytes + self.wal_file_len).min(self.size / 4));
         let step = limit.min(self.size - limit) / 16;
-        Levels { limit, tolerance: (self.size - limit) / 2, step, newest: 2 * step }
+        let tolerance = (self.size - limit) / 2;
+        let used = self.size.saturating_sub(self.free) + pending;
+        let expected = used.saturating_sub(self.freeing + leaving + dead + unreported.min(tolerance));
+        DeletionPlan {
+            limit,
+            tolerance,
+            step,
+            expected,
+            is_due: expected + step > limit,
+            hurries_remover: used > limit,
+            // Sorting could put all unsorted records on the disk twice before the next regular checkpoint.
+            sorts_in_steps: unsorted.is_some_and(|unsorted| expected + dead + step + unsorted > limit),
+            sorts_dead_records: expected.min(limit - step) + dead > limit,
+            passes_transactions: expected > limit + tolerance && plan.can_wait,
+            log_space: limit.saturating_sub(expected.saturating_sub(expendable)).max(NEWEST_STEPS * step),
+            copy_bytes_max: (self.free + self.freeing) / 3 * 2,
+        }
     }
+}
 
-    /// How much of large segments retention may copy. Producers get the rest of the free space meanwhile.
-    pub(crate) fn copy_bytes_max(self, freeing: u64) -> u64 {
-        (self.free + freeing) / 3 * 2
-    }
-
-    /// Whether the limit may wait for a transaction or a compaction.
-    pub(crate) fn can_wait(self) -> bool {
-        self.free > self.size / 32
-    }
-
-    pub(crate) fn may_postpone(self, file_len: u64) -> bool {
-        self.free >= 128 * file_len
-    }
-
-    pub(crate) fn sorting_window_bytes(self) -> u64 {
-        self.free / 8
-    }
-
-    pub(crate) fn sorts_without_reserve(self, file_len: u64) -> bool {
-        self.free >= RESERVE_FILES / 2 * file_len
-    }
-
-    pub(crate) fn holds_for_backup(self) -> bool {
-        self.free >= 1 << 30
-    }
-
-    pub(crate) fn fits_short_file(self, file_len: u64, ring_bytes: u64) -> bool {
-        self.free.min(ring_bytes) >= 4 * file_len
-    }
-
-    pub(crate) fn fits_large_file(self, len: u64, file_len: u64) -> bool {
-        self.free >= len + file_len
-    }
-
-    pub(crate) fn default_ring_bytes(self, bytes_max: u64) -> u64 {
-        (self.size / 20).clamp(32 << 20, bytes_max)
-    }
-
-    /// The length of the reserve, without the part for sorting.
-    pub(super) fn reserve_bytes(self) -> u64 {
-        (self.size / 64).clamp(RESERVE_MIN, RESERVE_MAX).next_multiple_of(STEP)
+impl DeletionPlan {
+    /// Whether `more` bytes go too, after `freed` of the `available` ones.
+    pub(crate) fn deletes(&self, more: u64, freed: u64, available: u64) -> bool {
+        let left = self.expected.saturating_sub(freed);
+        let newest = NEWEST_STEPS * self.step;
+        // The newest records may lie in a large segment, and find no space for their copy. It must not fill the disk.
+        let is_urgent = more > newest && left > self.limit + self.tolerance;
+        left + self.step > self.limit && (freed + more + newest <= available || is_urgent)
     }
 }
 
@@ -145,11 +220,6 @@ impl EvictionPlan {
     pub(crate) fn active_bytes_max(&self, local_bytes: u64) -> u64 {
         (self.room + local_bytes) / 4
     }
-}
-
-/// The free bytes that the cleaner leaves to producers. Retention only copies on a nearly full disk, so it leaves less.
-pub(crate) fn cleaner_free_min(size: u64, is_retention: bool) -> u64 {
-    (size / 16).min(64 << 20) / if is_retention { 8 } else { 1 }
 }
 
 /// The space that sorting needs on a full disk. Each log may need the files of a new segment.
@@ -167,36 +237,85 @@ mod tests {
         let large = |free| DiskUsage::of((free, 102_400 * M));
         let small = DiskUsage::of((50 * M, 100 * M));
         let least =
-            |holds: fn(DiskUsage) -> bool| (0..4000).map(|it| it * M).find(|it| holds(large(*it))).unwrap();
-        let eviction = DiskUsage::of((20_000_000, 100_000_000)).eviction(90, 2_000_000);
+            |holds: fn(Plan) -> bool| (0..4000).map(|it| it * M).find(|it| holds(large(*it).plan())).unwrap();
+        let limited = |usage, percent| {
+            DiskUsage { percent: Some(percent), records: Some(RecordUsage::default()), ..usage }.plan()
+        };
+        let eviction =
+            limited(DiskUsage { freeing: 2_000_000, ..DiskUsage::of((20_000_000, 100_000_000)) }, 90).evict;
         for (name, found, expected) in [
             ("excess", eviction.excess, 10_500_000),
             ("eviction step", eviction.step_bytes, 750_000),
             ("waiting", eviction.waiting_max, 3_000_000),
             ("temporary", eviction.temporary_max, 5_000_000),
             ("active", eviction.active_bytes_max(4_000_000), 4_000_000),
-            ("no size", DiskUsage::of((0, 0)).eviction(90, 0).excess, 0),
-            ("download, limit", large(15_361 * M).download_bytes_max(Some(90)), M),
-            ("download", large(4097 * M).download_bytes_max(None), M),
-            ("download, small", small.download_bytes_max(None), 30 * M),
-            ("step", large(0).levels(90, 8 * M).step, 640 * M),
-            ("tolerance", large(0).levels(90, 8 * M).tolerance, 5120 * M),
-            ("limit, small", small.levels(99, 8 * M).limit, 84 * M),
-            ("copy", small.copy_bytes_max(10 * M), 40 * M),
-            ("wait", least(DiskUsage::can_wait), 3201 * M),
-            ("postpone", least(|it| it.may_postpone(8 * M)), 1024 * M),
-            ("window", large(80).sorting_window_bytes(), 10),
-            ("sort", least(|it| it.sorts_without_reserve(8 * M)), 32 * M),
-            ("backup", least(DiskUsage::holds_for_backup), 1024 * M),
-            ("short file", least(|it| it.fits_short_file(8 * M, 32 * M)), 32 * M),
-            ("large file", least(|it| it.fits_large_file(9 * M, 8 * M)), 17 * M),
-            ("ring", DiskUsage::of((0, 2000 * M)).default_ring_bytes(1024 * M), 100 * M),
-            ("reserve", DiskUsage::of((0, 600 * M)).reserve_bytes(), 10 * M),
-            ("compaction", cleaner_free_min(2048 * M, false), 64 * M),
-            ("retention", cleaner_free_min(128 * M, true), M),
+            ("no size", limited(DiskUsage::of((0, 0)), 90).evict.excess, 0),
+            ("download, limit", limited(large(15_361 * M), 90).download_bytes_max, M),
+            ("download", large(4097 * M).plan().download_bytes_max, M),
+            ("download, small", small.plan().download_bytes_max, 30 * M),
+            ("step", limited(large(0), 90).delete.unwrap().step, 640 * M),
+            ("tolerance", limited(large(0), 90).delete.unwrap().tolerance, 5120 * M),
+            ("limit, small", limited(small, 99).delete.unwrap().limit, 84 * M),
+            (
+                "copy",
+                limited(DiskUsage { freeing: 10 * M, ..small }, 90).delete.unwrap().copy_bytes_max,
+                40 * M,
+            ),
+            ("wait", least(|it| it.can_wait), 3201 * M),
+            ("postpone", least(|it| it.sort.may_postpone), 1024 * M),
+            ("window", large(80).plan().sort.window_bytes, 10),
+            ("sort", least(|it| it.sort.works_without_reserve), 32 * M),
+            ("backup", least(|it| it.holds_for_backup), 1024 * M),
+            ("short file", least(|it| it.fits_short_file), 32 * M),
+            ("large file", least(|it| it.large_file_max >= 9 * M), 17 * M),
+            ("ring", DiskUsage::of((0, 2000 * M)).plan().default_ring_bytes, 100 * M),
+            ("reserve", DiskUsage::of((0, 600 * M)).plan().reserve_bytes, 10 * M),
+            ("compaction", DiskUsage::of((0, 2048 * M)).plan().compaction_free_min, 64 * M),
+            ("retention", DiskUsage::of((0, 128 * M)).plan().retention_free_min, M),
             ("sorting reserve", sorting_reserve_bytes(8 * M, 32, 9 * M), 66 * M),
         ] {
             assert_eq!(found, expected, "{name}");
         }
+    }
+
+    /// The disk has 1,600 MiB. So the limit is 1,440 MiB, a step has 10 MiB, and the tolerance is 80 MiB.
+    #[test]
+    fn records_are_deleted_only_if_nothing_else_frees_the_space() {
+        const M: u64 = 1 << 20;
+        let usage = |used: u64, records| DiskUsage {
+            percent: Some(90),
+            records,
+            ..DiskUsage::of(((1600 - used) * M, 1600 * M))
+        };
+        let none = RecordUsage::default();
+        for (used, records, expected) in [
+            (1430, none, ""),
+            (1431, none, "delete"),
+            (1441, none, "delete hurry"),
+            (1400, RecordUsage { pending: 31 * M, ..none }, "delete"),
+            (1500, RecordUsage { leaving: 70 * M, ..none }, "hurry"),
+            (1510, RecordUsage { unreported: 500 * M, ..none }, "hurry"),
+            (1511, RecordUsage { unreported: 500 * M, ..none }, "delete hurry"),
+            (1400, RecordUsage { unsorted: Some(31 * M), ..none }, "steps"),
+            (1500, RecordUsage { unsorted: Some(M), dead: 70 * M, ..none }, "hurry steps sort"),
+            (1521, none, "delete hurry pass"),
+            (1550, none, "delete hurry"),
+        ] {
+            let plan = usage(used, Some(records)).plan().delete.unwrap();
+            let actions = [
+                (plan.is_due, "delete"),
+                (plan.hurries_remover, "hurry"),
+                (plan.sorts_in_steps, "steps"),
+                (plan.sorts_dead_records, "sort"),
+                (plan.passes_transactions, "pass"),
+            ];
+            assert_eq!(
+                Vec::from_iter(actions.iter().filter(|it| it.0).map(|it| it.1)).join(" "),
+                expected,
+                "{used}"
+            );
+        }
+        assert!(usage(1600, None).plan().delete.is_none());
+        assert!(DiskUsage { size: 0, ..usage(1600, Some(none)) }.plan().delete.is_none());
     }
 }

@@ -101,7 +101,7 @@ impl Space {
         clock: Arc<dyn Clock>,
         conditions: Conditions,
     ) -> io::Result<Self> {
-        let whole = DiskUsage::of(disk.space(root)?).reserve_bytes();
+        let whole = DiskUsage::of(disk.space(root)?).plan().reserve_bytes;
         let space = Self {
             disk,
             root: root.to_path_buf(),

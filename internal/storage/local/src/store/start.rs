@@ -87,8 +87,7 @@ impl LogStore {
         clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io_error(&root.join(CLOCK_FILE)))?;
         let wal_max = match options.wal_max {
             Some(bytes) => bytes.min(RING_BYTES_MAX),
-            None => DiskUsage::of(disk.space(&wal_dir).map_err(io_error(root))?)
-                .default_ring_bytes(RING_BYTES_MAX),
+            None => DiskUsage::of(disk.space(&wal_dir).map_err(io_error(root))?).plan().default_ring_bytes,
         };
         recovered.report(&conditions);
         files.sealed.attach_broker(conditions.clone(), time.clone());

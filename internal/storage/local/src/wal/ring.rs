@@ -28,7 +28,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::wakeup::Doorbell;
 use crate::{
     schedule::{Backlog, Gate},
-    space::DiskUsage,
+    space::{DiskUsage, Plan},
 };
 
 /// With shorter commits, even a file for a single use gets zeros. Such a commit would otherwise take about twice as long.
@@ -189,14 +189,14 @@ impl Ring {
 
     /// Lets an empty ring begin with a short file, unless ordinary files are short too or may need its space.
     pub(crate) fn beginning_short(mut self) -> Self {
-        let state = self.state.get_mut();
-        state.is_short_due = state.bytes == 0
-            && self.file_len >= FILE_LEN
-            && self
-                .disk
-                .space(&self.dir)
-                .is_ok_and(|space| DiskUsage::of(space).fits_short_file(self.file_len, self.max_bytes));
+        let fits = || self.max_bytes >= 4 * self.file_len && self.plan().is_ok_and(|it| it.fits_short_file);
+        let is_due = self.pressure().bytes == 0 && self.file_len >= FILE_LEN && fits();
+        self.state.get_mut().is_short_due = is_due;
         self
+    }
+
+    fn plan(&self) -> io::Result<Plan> {
+        Ok(DiskUsage { wal_file_len: self.file_len, ..DiskUsage::of(self.disk.space(&self.dir)?) }.plan())
     }
 
     /// Opens a file for writes through the page cache, if the ring and the file both allow them. Otherwise, and if no
@@ -288,11 +288,7 @@ impl Ring {
     fn create_large(&self, len: u64) -> Result<Spare, NoSpace> {
         // Do not begin a file that does not fit: until it is removed, no other write would find space. An
         // ordinary file must still fit beside it.
-        if self
-            .disk
-            .space(&self.dir)
-            .is_ok_and(|space| !DiskUsage::of(space).fits_large_file(len, self.file_len))
-        {
+        if self.plan().is_ok_and(|plan| len > plan.large_file_max) {
             return Err(NoSpace::DiskFull);
         }
         let mut state = self.state.lock();

@@ -16,7 +16,7 @@ use ottla_storage_files::{
 use super::{CleanError, Cleaner};
 use crate::{
     segment::{Segment, swap},
-    space::cleaner_free_min,
+    space::DiskUsage,
 };
 
 /// How often the cleaner looks whether the replaced segments have been freed.
@@ -163,7 +163,10 @@ impl NewFile {
 }
 
 fn check_space(Cleaner { files, queues, pacer, number, .. }: &Cleaner) -> Result<(), CleanError> {
-    let wanted = |size| cleaner_free_min(size, number.is_none());
+    let wanted = |size| {
+        let plan = DiskUsage::of((0, size)).plan();
+        if number.is_some() { plan.compaction_free_min } else { plan.retention_free_min }
+    };
     let space = || files.disk().space(files.root());
     if !queues.removals.make_space(wanted, || pacer.sleep(SPACE_PAUSE), space)? {
         return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment").into());

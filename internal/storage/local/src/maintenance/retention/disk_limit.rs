@@ -1,4 +1,4 @@
-//! The limit for the whole disk: measures the disk, and decides how many bytes must go.
+//! The limit for the whole disk: measures the disk, and carries out the plan.
 
 use std::{
     io,
@@ -13,7 +13,6 @@ use ottla_storage::{
 use ottla_storage_files::{
     causes::DISK_LIMIT,
     sealed::{SealedFile, Unsorted, needed_files},
-    wal::FILE_LEN,
 };
 
 use super::{
@@ -23,7 +22,7 @@ use super::{
 use crate::{
     log::{LocalLog, Readers},
     segment::SegmentFiles,
-    space::{DiskUsage, Levels, SegmentSizes},
+    space::{DeletionPlan, DiskUsage, RecordUsage, SegmentSizes},
     wal::SealedSpace,
     work_queues::{WorkQueues, disk_bytes, is_expendable},
 };
@@ -55,12 +54,7 @@ struct RecentDeletions {
 struct LogBytes {
     /// In segments, or unsorted.
     stored: u64,
-    /// Stored in deleted logs.
-    deleted: u64,
-    /// The space that the tails will need in segments.
-    pending: u64,
-    /// Stored or pending, in the logs whose records may be deleted.
-    expendable: u64,
+    usage: RecordUsage,
     unsorted: Vec<Unsorted>,
 }
 
@@ -78,12 +72,12 @@ impl LogBytes {
         });
         self.stored += stored;
         if log.is_deleted() {
-            self.deleted += stored;
+            self.usage.leaving += stored;
             return false;
         }
-        self.pending += pending;
+        self.usage.pending += pending;
         let is_expendable = is_expendable(&log.settings());
-        self.expendable += if is_expendable { stored + pending } else { 0 };
+        self.usage.expendable += if is_expendable { stored + pending } else { 0 };
         is_expendable
     }
 
@@ -125,61 +119,55 @@ impl DiskLimit {
         logs.retain(|log| bytes.add(log));
         let (unneeded, dead) = bytes.dead_in(&sealed_files, &sealed.space);
         // The temporary bytes can grow or shrink while the disk is asked.
-        let (disk, root) = (self.files.disk(), self.files.root());
-        let (before, plan) = (removals.temporary_bytes(), DiskUsage::of(disk.space(root)?));
-        let removed = before.max(removals.temporary_bytes());
+        let before = removals.temporary_bytes();
+        let usage = self.files.usage()?;
+        let freeing = before.max(removals.temporary_bytes());
         drop(sealing);
-        let temporary = removed + unneeded + dead;
-        if plan.size == 0 {
-            return Err(io::Error::other("the file system does not report its size"));
-        }
-        self.conditions.clear(&RETENTION_FAILS, SETTING);
-        let Levels { limit, tolerance, step, newest } = plan.levels(self.percent, FILE_LEN);
-        let (now, used) = (self.clock.monotonic(), plan.size.saturating_sub(plan.free));
-        if used + bytes.pending > limit {
-            removals.hurry();
-        }
-        let other_bytes = used.saturating_sub(bytes.stored);
+
+        let now = self.clock.monotonic();
+        let other_bytes = usage.size.saturating_sub(usage.free).saturating_sub(bytes.stored);
         self.recent.take_if(|recent| now >= recent.until);
         let unreported = self.recent.as_ref().map_or(0, |recent| {
-            other_bytes.saturating_sub(temporary + recent.other_bytes).min(recent.bytes).min(tolerance)
+            other_bytes.saturating_sub(freeing + unneeded + dead + recent.other_bytes).min(recent.bytes)
         });
-        // The disk will hold this much when the flusher, the remover and eviction have done their work.
-        let expected =
-            (used + bytes.pending).saturating_sub(temporary + bytes.deleted + unreported + evictable_bytes);
-        // Sorting could put all unsorted records on the disk twice before the next regular checkpoint.
-        let is_near = expected + dead + step + bytes.unsorted_bytes() > limit && !sealed_files.is_empty();
-        sealed.space.copy_bytes_max.store(if is_near { step } else { 0 }, Ordering::Release);
-        sealed.space.is_wanted.store(expected.min(limit - step) + dead > limit, Ordering::Release);
-        let space = limit.saturating_sub(expected.saturating_sub(bytes.expendable)).max(newest);
-        let sizes = SegmentSizes::new(space, logs.len(), disk.inodes(root).map(|(_, all)| all));
+        let leaving = bytes.usage.leaving + unneeded + evictable_bytes;
+        let unsorted = (!sealed_files.is_empty()).then(|| bytes.unsorted_bytes());
+        let records = Some(RecordUsage { leaving, unreported, unsorted, dead, ..bytes.usage });
+        let plan = DiskUsage { freeing, percent: Some(self.percent), records, ..usage }.plan().delete;
+        let plan = plan.ok_or_else(|| io::Error::other("the file system does not report its size"))?;
+        self.conditions.clear(&RETENTION_FAILS, SETTING);
+
+        let DeletionPlan { limit, step, expected, log_space, copy_bytes_max: copy_bytes, .. } = plan;
+        if plan.hurries_remover {
+            removals.hurry();
+        }
+        sealed.space.copy_bytes_max.store(if plan.sorts_in_steps { step } else { 0 }, Ordering::Release);
+        sealed.space.is_wanted.store(plan.sorts_dead_records, Ordering::Release);
+        let inodes = self.files.disk().inodes(self.files.root()).map(|(_, all)| all);
+        let sizes = SegmentSizes::new(log_space, logs.len(), inodes);
         retention.limit_growth(step, knows_all.then_some(sizes));
         if !knows_all {
             return Ok(Vec::new());
         }
-        if expected + step <= limit {
+        if !plan.is_due {
             self.report(0);
             return Ok(Vec::new());
         }
 
         // Quiet logs keep their few records. Together, these take at most a sixteenth of the space.
-        let spared_bytes = (space / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
+        let spared_bytes = (log_space / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
-        let copy_bytes = plan.copy_bytes_max(removed);
         let files_at_once = (step / 4 / sealed_files.last().map_or(1, |file| file.len.max(1))).max(1);
         let oldest =
             Oldest { readers, files: &self.files, now: self.clock.wall(), sizes, copy_bytes, files_at_once };
         let is_waiting = logs.iter().any(|log| oldest.waits_for_transaction(log));
         // The other logs must not fill the disk while a transaction stays open.
-        if expected > limit + tolerance && plan.can_wait() {
+        if plan.passes_transactions {
             logs.retain(|log| !oldest.waits_for_transaction(log));
         }
         let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
         oldest.choose(&mut logs, |more| {
-            let left = expected.saturating_sub(freed);
-            // The newest records may lie in a large segment, and find no space for their copy. It must not fill the disk.
-            let is_urgent = more > newest && left > limit + tolerance;
-            let goes = left + step > limit && (freed + more + newest <= available || is_urgent);
+            let goes = plan.deletes(more, freed, available);
             freed += if goes { more } else { 0 };
             goes
         });
@@ -189,9 +177,9 @@ impl DiskLimit {
         }
         // Another check follows a copy, and may delete more.
         if is_waiting {
-            self.report(expected.saturating_sub(bytes.pending + limit));
+            self.report(expected.saturating_sub(bytes.usage.pending + limit));
         } else if logs.iter().all(|log| log.shortened.is_none()) {
-            self.report(expected.saturating_sub(freed + bytes.pending + limit));
+            self.report(expected.saturating_sub(freed + bytes.usage.pending + limit));
         }
         Ok(logs)
     }

@@ -32,8 +32,8 @@ const URGENT_BASE_PAUSE: Duration = Duration::from_secs(10);
 /// The state of eviction between two checks.
 pub(crate) struct Eviction {
     remote: Arc<RemoteFiles>,
-    /// `log.retention.disk.percent`, or 100.
-    percent: u64,
+    /// `log.retention.disk.percent`.
+    percent: Option<u8>,
     /// When a base was last requested, and for which segments.
     requested: Option<(Duration, Waiting)>,
 }
@@ -57,8 +57,8 @@ struct Waiting {
 }
 
 impl Eviction {
-    pub(crate) fn new(remote: Arc<RemoteFiles>, disk_percent: Option<u8>) -> Self {
-        Self { remote, percent: disk_percent.map_or(100, u64::from), requested: None }
+    pub(crate) fn new(remote: Arc<RemoteFiles>, percent: Option<u8>) -> Self {
+        Self { remote, percent, requested: None }
     }
 
     /// Whether to request a base now. Segments that no base accepts must not cause one base after another.
@@ -115,7 +115,7 @@ impl Retention {
         logs.retain(|log| !log.is_deleted() && log.tiering().is_some_and(|it| !it.is_paused));
         let files = self.cleaner.files.clone();
         let freeing = self.queues.removals.temporary_bytes();
-        let plan = DiskUsage::of(files.disk().space(files.root())?).eviction(eviction.percent, freeing);
+        let plan = DiskUsage { freeing, percent: eviction.percent, ..files.usage()? }.plan().evict;
         let segment_bytes = self.keep_active_segments_small(&logs, &plan);
         self.queues
             .retention

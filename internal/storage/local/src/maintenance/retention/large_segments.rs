@@ -18,7 +18,6 @@ use crate::{
     log::{Lease, LocalLog},
     maintenance::compaction::{CleanError, Closed},
     segment::Segment,
-    space::DiskUsage,
 };
 
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
@@ -57,8 +56,7 @@ impl Retention {
     }
 
     fn can_wait(&self) -> bool {
-        let files = &self.cleaner.files;
-        files.disk().space(files.root()).map(DiskUsage::of).is_ok_and(DiskUsage::can_wait)
+        self.cleaner.files.usage().is_ok_and(|usage| usage.plan().can_wait)
     }
 
     fn shorten(&self, large: &LargeSegment, pauses: &mut Range<u32>) -> Result<(), CleanError> {
