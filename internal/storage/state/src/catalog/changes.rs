@@ -1,13 +1,13 @@
 //! Changes the catalog from one base to another. Each function works in the caller's transaction.
 
 use ottla_records::TimestampMs;
-use rusqlite::{Connection, OptionalExtension, Params, params};
+use rusqlite::{Connection, OptionalExtension, params};
 
 use super::{
     queries::{files, key},
     rows::{CatalogChange, CatalogFile, FileId},
 };
-use crate::database::{HAS_PIECES, RequestError};
+use crate::database::{HAS_PIECES, RequestError, run};
 
 /// About how many rows a transaction drops. Commits of offsets wait for it.
 const DROPPED_ROWS: u64 = 1000;
@@ -68,10 +68,6 @@ pub(super) fn rewind(db: &Connection, base: i64) -> Result<(), RequestError> {
 pub(super) fn set_remote(db: &Connection, files: &[FileId], is_remote: bool) -> Result<(), RequestError> {
     let update = "UPDATE bucket_files SET is_remote = ?1 WHERE id = ?2";
     files.iter().try_for_each(|id| run(db, update, (is_remote, id.0.cast_signed())))
-}
-
-pub(super) fn run(db: &Connection, statement: &str, values: impl Params) -> Result<(), RequestError> {
-    Ok(db.prepare_cached(statement)?.execute(values).map(drop)?)
 }
 
 fn put_file(db: &Connection, base: i64, file: &CatalogFile) -> Result<(), RequestError> {

@@ -17,10 +17,10 @@ use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
 use rusqlite::Connection;
 
+use self::queries::key;
 pub use self::rows::{CatalogChange, CatalogFile, FileId, FileName, Identity, ObjectId, Piece, base_number};
-use self::{changes::run, queries::key};
 use crate::database::{
-    AdoptingDb, ReadOnlyStateDb, RequestError, StateDb, StateError, catalog_tables as tables,
+    AdoptingDb, ReadOnlyStateDb, RequestError, StateDb, StateError, catalog_tables as tables, run,
 };
 
 /// How many files are read at a time.

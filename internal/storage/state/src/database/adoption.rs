@@ -173,7 +173,7 @@ impl AdoptingDb {
         let mut result = None;
         let done = self.db.transact(&mut |db| work(db).map(|it| result = Some(it)));
         done.map_err(|failure| StateError::of_request(&self.path, failure))?;
-        self.db.mark.sync().map_err(|error| StateError::Io { path: self.path.clone(), error })?;
+        self.db.mark.sync().map_err(|error| StateError::io(&self.path, error))?;
         Ok(result.expect("a transaction that succeeds has run its work"))
     }
 }

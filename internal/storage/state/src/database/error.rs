@@ -79,6 +79,10 @@ pub enum StateError {
 }
 
 impl StateError {
+    pub(crate) fn io(path: &Path, error: io::Error) -> Self {
+        Self::Io { path: path.into(), error }
+    }
+
     /// Converts an SQLite error on this file.
     pub(super) fn of(path: &Path, error: &rusqlite::Error) -> Self {
         let path = path.to_path_buf();

@@ -1,4 +1,4 @@
-//! The files of the state database: their names, their permissions, and connections to them.
+//! The files of the state database: their disk, their names, their permissions, and connections to them.
 
 use std::{
     fs::{self, File, Permissions},
@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_storage_files::disk::{RealDisk, unless_missing};
 use rusqlite::{Connection, OpenFlags};
 
 use super::{beside, error::StateError, pages::vfs};
@@ -21,6 +22,17 @@ pub(super) const WRITE_FREE_PAGES: &str = "PRAGMA secure_delete = ON";
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many prepared statements a connection caches. There are fewer than this.
 const STATEMENTS: usize = 128;
+
+/// The disk that has the database and the files beside it. SQLite reaches the real disk by itself, so an injected `Disk`
+/// cannot serve here.
+pub(crate) fn real_disk() -> RealDisk {
+    RealDisk::new(false)
+}
+
+/// Like [`real_disk`], for reads that bypass the page cache.
+pub(super) fn direct_disk() -> RealDisk {
+    RealDisk::new(true)
+}
 
 /// Opens a connection to `name`, which is an SQLite name for the file `path`.
 pub(super) fn connect(name: &Path, path: &Path, flags: OpenFlags) -> Result<Connection, StateError> {
@@ -35,7 +47,7 @@ pub(super) fn connect(name: &Path, path: &Path, flags: OpenFlags) -> Result<Conn
 
 /// Refuses a database that has lost all its bytes. SQLite would take it for a new one, and remove its journal.
 pub(super) fn refuse_emptied(path: &Path, durable_commits: u64) -> Result<(), StateError> {
-    let io = |error| StateError::Io { path: path.into(), error };
+    let io = |error| StateError::io(path, error);
     // To SQLite, a file of one byte is empty too.
     if len(path, "").map_err(io)? <= 1 && (durable_commits > 0 || len(path, "-wal").map_err(io)? > 0) {
         return Err(StateError::Damaged { path: path.into(), what: "it is empty or missing".into() });
@@ -45,10 +57,7 @@ pub(super) fn refuse_emptied(path: &Path, durable_commits: u64) -> Result<(), St
 
 /// The length of a file [`beside`] the database; 0 if it is missing.
 pub(super) fn len(path: &Path, suffix: &str) -> io::Result<u64> {
-    match fs::metadata(beside(path, suffix)?) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        found => Ok(found?.len()),
-    }
+    Ok(unless_missing(fs::metadata(beside(path, suffix)?))?.map_or(0, |found| found.len()))
 }
 
 /// Lets only the owner and the group read the database, because it has the keys of users. Creates an empty file if it

@@ -8,9 +8,13 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use ottla_records::TimestampMs;
 use ottla_storage::{GroupChange, GroupKind, GroupListing, GroupRow, MemberRow, StoredGroup};
-use rusqlite::{Connection, OptionalExtension, Row, params};
+use rusqlite::{Connection, Row, params};
 
-use super::{error::RequestError, schema};
+use super::{
+    error::RequestError,
+    schema,
+    statements::{first_value, run},
+};
 
 /// A page of groups ends after the group that exceeds this many bytes.
 const PAGE_BYTES: usize = 4 << 20;
@@ -29,8 +33,7 @@ pub(super) use page_after;
 
 /// The number of a group, with or without a kind.
 pub(super) fn number(db: &Connection, group: &str) -> Result<Option<i64>, RequestError> {
-    let mut select = db.prepare_cached("SELECT number FROM groups WHERE id = ?1")?;
-    Ok(select.query_row([group], |row| row.get(0)).optional()?)
+    first_value(db, "SELECT number FROM groups WHERE id = ?1", [group])
 }
 
 /// The number of a group. Assigns one if the group has none.
@@ -43,13 +46,10 @@ pub(super) fn number_or_new(db: &Connection, group: &str) -> Result<i64, Request
 
 /// Deletes the row of a group that has no kind and no offsets.
 pub(super) fn delete_if_empty(db: &Connection, number: i64) -> Result<(), RequestError> {
-    let mut delete = db.prepare_cached(
-        "DELETE FROM groups WHERE number = ?1 AND kind IS NULL
+    let delete = "DELETE FROM groups WHERE number = ?1 AND kind IS NULL
          AND NOT EXISTS (SELECT 1 FROM group_offsets WHERE group_number = ?1)
-         AND NOT EXISTS (SELECT 1 FROM pending_offsets WHERE group_number = ?1)",
-    )?;
-    delete.execute([number])?;
-    Ok(())
+         AND NOT EXISTS (SELECT 1 FROM pending_offsets WHERE group_number = ?1)";
+    run(db, delete, [number])
 }
 
 /// Makes the changes in the given order.
@@ -110,11 +110,7 @@ pub(super) fn load_one(db: &Connection, group: &str) -> Result<Option<StoredGrou
         "SELECT member_id, instance_id, client_id, client_host, state FROM group_members
          WHERE group_number = ?1 ORDER BY member_id",
     )?;
-    let mut rows = select.query([number])?;
-    let mut members = Vec::new();
-    while let Some(row) = rows.next()? {
-        members.push(member_row(row, 0)?);
-    }
+    let members = select.query_and_then([number], |row| member_row(row, 0))?.collect::<Result<_, _>>()?;
     Ok(Some(StoredGroup { row: group, members }))
 }
 
@@ -202,18 +198,16 @@ fn put_group(db: &Connection, row: &GroupRow) -> Result<(), RequestError> {
 fn delete_group(db: &Connection, group: &str) -> Result<(), RequestError> {
     let Some(number) = number(db, group)? else { return Ok(()) };
     delete_members(db, number)?;
-    let mut clear = db.prepare_cached(
+    let clear =
         "UPDATE groups SET kind = NULL, epoch = NULL, protocol_type = NULL, state = NULL, empty_since = NULL
-         WHERE number = ?1",
-    )?;
-    clear.execute([number])?;
+         WHERE number = ?1";
+    run(db, clear, [number])?;
     delete_if_empty(db, number)
 }
 
 /// The number of a group that has a kind.
 fn number_of_row(db: &Connection, group: &str) -> Result<i64, RequestError> {
-    let mut select = db.prepare_cached("SELECT number FROM groups WHERE id = ?1 AND kind IS NOT NULL")?;
-    let number = select.query_row([group], |row| row.get(0)).optional()?;
+    let number = first_value(db, "SELECT number FROM groups WHERE id = ?1 AND kind IS NOT NULL", [group])?;
     number.ok_or_else(|| RequestError::Refused(format!("there is no group {group}")))
 }
 
@@ -238,15 +232,12 @@ fn put_member(db: &Connection, group: i64, member: &MemberRow) -> Result<(), Req
 
 fn delete_member(db: &Connection, group: &str, member_id: &str) -> Result<(), RequestError> {
     let Some(number) = number(db, group)? else { return Ok(()) };
-    let mut delete =
-        db.prepare_cached("DELETE FROM group_members WHERE group_number = ?1 AND member_id = ?2")?;
-    delete.execute(params![number, member_id])?;
-    Ok(())
+    let delete = "DELETE FROM group_members WHERE group_number = ?1 AND member_id = ?2";
+    run(db, delete, params![number, member_id])
 }
 
 fn delete_members(db: &Connection, group: i64) -> Result<(), RequestError> {
-    db.prepare_cached("DELETE FROM group_members WHERE group_number = ?1")?.execute([group])?;
-    Ok(())
+    run(db, "DELETE FROM group_members WHERE group_number = ?1", [group])
 }
 
 fn replace_members(db: &Connection, group: &str, members: &[MemberRow]) -> Result<(), RequestError> {

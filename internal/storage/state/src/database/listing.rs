@@ -4,17 +4,15 @@ use std::{io, path::Path, sync::mpsc};
 
 use ottla_records::LogId;
 use ottla_storage::{Disk, TopicRow};
-use ottla_storage_files::{
-    disk::{RealDisk, replace_file},
-    file_names::STATE_FILE,
-};
+use ottla_storage_files::{disk::replace_file, file_names::STATE_FILE};
 use rusqlite::Connection;
 
 use super::{
     StateDb,
     error::{RequestError, StateError},
+    files::real_disk,
     read_only::ReadOnlyStateDb,
-    schema, topics,
+    registry, schema, topics,
 };
 use crate::topic_list::{Facts, TOPIC_LIST, TopicList, format, read_topic_list};
 
@@ -49,8 +47,7 @@ fn load(db: &Connection) -> Result<TopicList, RequestError> {
 pub(crate) fn facts(db: &Connection) -> Result<Facts, RequestError> {
     let mut facts = Facts::default();
     if schema::has_registry(db)? {
-        let highest = "SELECT coalesce(max(number), 0) FROM registry WHERE kind = 'schema' AND subject = ''";
-        facts = Facts::of_schema(db.query_row(highest, [], |row| row.get(0))?);
+        facts = Facts::of_schema(registry::highest_id(db)?);
     }
     if db.table_exists(None, "users")? {
         facts.has_users = db.prepare("SELECT 1 FROM users")?.exists([])?;
@@ -70,7 +67,7 @@ fn complete_list(rows: &[TopicRow], next_log: LogId, facts: Facts) -> TopicList 
 /// Durably writes the list of the database `state` into the directory `dir`.
 pub fn write_topic_list(state: &Path, dir: &Path) -> Result<(), StateError> {
     let text = StateDb::read_topic_list(state)?.encode();
-    replace_file(&RealDisk::new(false), dir, TOPIC_LIST, &text).map_err(|error| unusable(dir, error))
+    replace_file(&real_disk(), dir, TOPIC_LIST, &text).map_err(|error| unusable(dir, error))
 }
 
 /// Fails if the list shows that a database with this next log id and cluster id is outdated, or belongs to another broker.
@@ -99,5 +96,5 @@ pub fn unusable(dir: &Path, error: io::Error) -> StateError {
 
 /// The intact lines of the list in a data directory.
 pub(crate) fn load_file(dir: &Path) -> Result<TopicList, StateError> {
-    Ok(TopicList::parse(&read_topic_list(&RealDisk::new(false), dir).map_err(|error| unusable(dir, error))?))
+    Ok(TopicList::parse(&read_topic_list(&real_disk(), dir).map_err(|error| unusable(dir, error))?))
 }

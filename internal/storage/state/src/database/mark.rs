@@ -12,12 +12,14 @@ use std::{
 };
 
 use ottla_storage_files::{
-    disk::RealDisk,
     file_names::STATE_FILE,
     watermark::{STATE_MARK, Watermark, unless_full},
 };
 
-use super::{error::StateError, files::copy_owner};
+use super::{
+    error::StateError,
+    files::{copy_owner, real_disk},
+};
 
 #[derive(Debug, Default)]
 pub(super) struct CommitMark {
@@ -36,7 +38,7 @@ impl CommitMark {
             return Ok(Self::default());
         }
         let path = database.with_file_name(STATE_MARK);
-        match Watermark::read(&RealDisk::new(false), &path) {
+        match Watermark::read(&real_disk(), &path) {
             Ok(found) => Ok(Self { path: Some(path), found: found.unwrap_or(0), ..Self::default() }),
             Err(error) => Err(StateError::Io { path, error }),
         }
@@ -67,7 +69,7 @@ impl CommitMark {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let file = Watermark::open(&RealDisk::new(false), path)?;
+        let file = Watermark::open(&real_disk(), path)?;
         if self.found == 0 {
             copy_owner(&path.with_file_name(STATE_FILE), path);
         }

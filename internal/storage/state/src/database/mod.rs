@@ -33,6 +33,7 @@ mod reserve;
 pub(crate) mod schema;
 mod security;
 mod settings;
+mod statements;
 mod stores;
 #[cfg(test)]
 mod tests;
@@ -54,7 +55,7 @@ use ottla_lean::{Erased, task::block_thread_on};
 use ottla_records::LogId;
 use ottla_storage::{Clock, Damage, StateStoreError, TopicRow};
 use ottla_storage_files::{
-    disk::{Pace, PendingWrites, Purpose},
+    disk::{Pace, PendingWrites, Purpose, unless_missing},
     faults::{FaultHandler, Faults},
 };
 use parking_lot::Mutex;
@@ -76,8 +77,10 @@ pub use self::{
 pub(crate) use self::{
     catalog_tables::HAS_PIECES,
     error::RequestError,
+    files::real_disk,
     pages::{APPLICATION_ID, Journal, LOCK_PAGE, SEAL, term},
     rebuild::write_sealed,
+    statements::run,
     topics::{next_log_id, next_producer_id},
 };
 use self::{
@@ -132,6 +135,15 @@ struct Queues {
     reader: Sender<Job>,
 }
 
+/// The statements of a request. They may run again after a rollback.
+pub(crate) trait Request<T>: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static {}
+impl<T, W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static> Request<T> for W {}
+
+/// The pending result of a request. Dropping it does not cancel the request.
+#[must_use]
+pub(crate) trait Answer<T>: Future<Output = Result<T, StateStoreError>> + Send + 'static {}
+impl<T, F: Future<Output = Result<T, StateStoreError>> + Send + 'static> Answer<T> for F {}
+
 impl StateDb {
     /// Opens the database in the file `path`. Creates it if it is missing, and migrates an older format. The
     /// directory must exist. When this returns, the directory entry of a new file is durable.
@@ -171,7 +183,7 @@ impl StateDb {
         file.share_ledger(&second);
         file.share_ledger(&third);
         let scrubber = file.ledger.clone().map(|ledger| PageScrubber::new(path, ledger)).transpose();
-        let scrubber = scrubber.map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
+        let scrubber = scrubber.map_err(|error| StateError::io(path, error))?;
         let versions = file.ledger.clone().map(|ledger| PageVersions { path: path.into(), ledger });
         let (mark, why_no_checksums) = (file.mark.clone(), file.why_no_checksums.clone());
         let faults = Faults::new(faults);
@@ -191,7 +203,7 @@ impl StateDb {
             let space = space.clone();
             // If the thread ends, its queue drops the waiting requests, which answers them.
             let thread = faults.spawn(name, Box::new(move || guard_mapped_pages(space, body)), || {});
-            thread.map_err(|error| StateError::Io { path: path.to_path_buf(), error })
+            thread.map_err(|error| StateError::io(path, error))
         };
         let writer = spawn("state", Box::new(move || writer.run()))?;
         let beside = faults.clone();
@@ -304,77 +316,44 @@ impl StateDb {
 
     /// Sends work to the writer. Requests take effect in the order of these calls. The returned future
     /// completes when the result is durable.
-    fn request<T, W>(
-        &self,
-        work: W,
-    ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
-    where
-        T: Send + Sync + 'static,
-        W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
-    {
+    fn request<T: Send + Sync + 'static, W: Request<T>>(&self, work: W) -> impl Answer<T> + use<T, W> {
         self.ask(|queues| &queues.writer, Purpose::Groups, work)
     }
 
     /// Sends work that frees space to the writer. On a full disk, it may use the whole reserve.
-    fn delete<T, W>(
-        &self,
-        work: W,
-    ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
-    where
-        T: Send + Sync + 'static,
-        W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
-    {
+    fn delete<T: Send + Sync + 'static, W: Request<T>>(&self, work: W) -> impl Answer<T> + use<T, W> {
         self.ask(|queues| &queues.writer, Purpose::Deletion, work)
     }
 
     /// Like [`delete`](Self::delete), for the copier's own work. Its changes cause no cut, or an idle broker would never stop cutting.
-    pub(crate) fn quietly<T, W>(
+    pub(crate) fn quietly<T: Send + Sync + 'static, W: Request<T>>(
         &self,
         mut work: W,
-    ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
-    where
-        T: Send + Sync + 'static,
-        W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
-    {
+    ) -> impl Answer<T> + use<T, W> {
         let work: Work = Box::new(move |db| work(db).map(Erased::new));
         let answer = self.ask_erased(|queues| &queues.writer, Purpose::Deletion, true, work);
         async { answer.await.map(Erased::take) }
     }
 
     /// Sends work that adds data to the writer. It fails on a full disk.
-    fn add<T, W>(
-        &self,
-        work: W,
-    ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
-    where
-        T: Send + Sync + 'static,
-        W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
-    {
+    fn add<T: Send + Sync + 'static, W: Request<T>>(&self, work: W) -> impl Answer<T> + use<T, W> {
         self.ask(|queues| &queues.writer, Purpose::Growth, work)
     }
 
     /// Sends work to the reader. It sees everything that is durable by now.
-    pub(crate) fn read<T, W>(
+    pub(crate) fn read<T: Send + Sync + 'static, W: Request<T>>(
         &self,
         work: W,
-    ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
-    where
-        T: Send + Sync + 'static,
-        W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
-    {
+    ) -> impl Answer<T> + use<T, W> {
         self.ask(|queues| &queues.reader, Purpose::Growth, work)
     }
 
-    fn ask<T, W>(
+    fn ask<T: Send + Sync + 'static, W: Request<T>>(
         &self,
         of: fn(&Queues) -> &Sender<Job>,
         purpose: Purpose,
         mut work: W,
-    ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
-    where
-        T: Send + Sync + 'static,
-        W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
-    {
+    ) -> impl Answer<T> + use<T, W> {
         let answer = self.ask_erased(of, purpose, false, Box::new(move |db| work(db).map(Erased::new)));
         async { answer.await.map(Erased::take) }
     }
@@ -385,7 +364,7 @@ impl StateDb {
         purpose: Purpose,
         is_quiet: bool,
         work: Work,
-    ) -> impl Future<Output = Result<Erased, StateStoreError>> + Send + use<> {
+    ) -> impl Answer<Erased> + use<> {
         let (answer, answered) = oneshot::channel();
         if let Some(queues) = self.queues.lock().as_ref() {
             // If the thread has ended, the request is dropped, which answers it.
@@ -417,11 +396,7 @@ impl fmt::Debug for StateDb {
 /// The path of the file that SQLite keeps beside the database under this suffix. SQLite follows symbolic
 /// links first, so the file is beside the link's target.
 pub(crate) fn beside(path: &Path, suffix: &str) -> io::Result<PathBuf> {
-    let mut name = match fs::canonicalize(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_path_buf(),
-        target => target?,
-    }
-    .into_os_string();
+    let mut name = unless_missing(fs::canonicalize(path))?.unwrap_or_else(|| path.into()).into_os_string();
     name.push(suffix);
     Ok(name.into())
 }

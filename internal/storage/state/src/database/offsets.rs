@@ -13,6 +13,7 @@ use super::{
     error::RequestError,
     groups::{delete_if_empty, limit, number, number_or_new},
     repeats::{REPEAT_DELAY_MAX_MS, Repeats, RowKey},
+    statements::{first_value, run},
 };
 
 /// From how many groups the offsets of a topic are deleted in one transaction.
@@ -150,8 +151,7 @@ pub(super) fn has_any(db: &Connection, group: &str) -> Result<bool, RequestError
 pub(super) fn topics(db: &Connection, group: Option<&str>) -> Result<Vec<OffsetTopic>, RequestError> {
     let Some(group) = group else {
         let mut select = db.prepare_cached("SELECT id, name FROM offset_topics ORDER BY number")?;
-        let topics =
-            select.query_map([], |row| Ok(OffsetTopic { id: TopicId(row.get(0)?), name: row.get(1)? }))?;
+        let topics = select.query_map([], offset_topic)?;
         return Ok(topics.collect::<Result<_, _>>()?);
     };
     let mut topics = Vec::new();
@@ -197,8 +197,8 @@ fn delete_pending(
 /// Deletes all offsets of a group.
 pub(super) fn delete_of_group(db: &Connection, group: &str) -> Result<(), RequestError> {
     let Some(group) = number(db, group)? else { return Ok(()) };
-    db.prepare_cached("DELETE FROM group_offsets WHERE group_number = ?1")?.execute([group])?;
-    db.prepare_cached("DELETE FROM pending_offsets WHERE group_number = ?1")?.execute([group])?;
+    run(db, "DELETE FROM group_offsets WHERE group_number = ?1", [group])?;
+    run(db, "DELETE FROM pending_offsets WHERE group_number = ?1", [group])?;
     delete_if_empty(db, group)
 }
 
@@ -220,7 +220,7 @@ pub(super) fn delete_of_topic(
         "SELECT max(number) FROM (SELECT number FROM groups WHERE number > ?1 ORDER BY number LIMIT ?2)",
     )?;
     let Some(last) = select.query_row([after, GROUPS_STEP], |row| row.get::<_, Option<i64>>(0))? else {
-        db.prepare_cached("DELETE FROM offset_topics WHERE number = ?1")?.execute([topic])?;
+        run(db, "DELETE FROM offset_topics WHERE number = ?1", [topic])?;
         return Ok(None);
     };
     // One statement for each group, so that SQLite finds the rows by their key.
@@ -273,14 +273,16 @@ pub(super) fn offset_row(
 /// The topic with this number, which an offset refers to.
 pub(super) fn topic_numbered(db: &Connection, number: i64) -> Result<OffsetTopic, RequestError> {
     let mut select = db.prepare_cached("SELECT id, name FROM offset_topics WHERE number = ?1")?;
-    let topic = select
-        .query_row([number], |row| Ok(OffsetTopic { id: TopicId(row.get(0)?), name: row.get(1)? }))
-        .optional()?;
+    let topic = select.query_row([number], offset_topic).optional()?;
     topic.ok_or_else(|| {
         RequestError::damage(format!(
             "table group_offsets refers to topic {number}, which is missing from table offset_topics"
         ))
     })
+}
+
+fn offset_topic(row: &Row<'_>) -> rusqlite::Result<OffsetTopic> {
+    Ok(OffsetTopic { id: TopicId(row.get(0)?), name: row.get(1)? })
 }
 
 fn topic_named(db: &Connection, id: TopicId) -> Result<Option<(i64, Arc<str>)>, RequestError> {
@@ -289,8 +291,7 @@ fn topic_named(db: &Connection, id: TopicId) -> Result<Option<(i64, Arc<str>)>, 
 }
 
 fn topic_number(db: &Connection, id: TopicId) -> Result<Option<i64>, RequestError> {
-    let mut select = db.prepare_cached("SELECT number FROM offset_topics WHERE id = ?1")?;
-    Ok(select.query_row([id.0], |row| row.get(0)).optional()?)
+    first_value(db, "SELECT number FROM offset_topics WHERE id = ?1", [id.0])
 }
 
 /// The number of the offset's topic.

@@ -8,14 +8,14 @@ use std::{
 };
 
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_files::disk::{RealDisk, rewrite_range};
+use ottla_storage_files::disk::{rewrite_range, unless_missing};
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, TransactionBehavior, config::DbConfig};
 
 use super::{
     beside, check,
     error::{RequestError, StateError},
-    files::{self, connect},
+    files::{self, connect, real_disk},
     mark::CommitMark,
     pages::{self, Depth, FRAME_HEADER, HEADER, SharedLedger, vfs},
     rebuild::{Replacement, create_empty},
@@ -47,13 +47,13 @@ impl WritableDb {
         };
         drop(found);
         let why_no_checksums = replacement.install().err().map(|error| error.to_string());
-        files::sync_parent(path).map_err(|error| StateError::Io { path: path.into(), error })?;
+        files::sync_parent(path).map_err(|error| StateError::io(path, error))?;
         Ok(Self { why_no_checksums, ..Self::open_in_place(path)? })
     }
 
     /// Like [`open`](Self::open), but a file without seals stays without them.
     pub(super) fn open_in_place(path: &Path) -> Result<Self, StateError> {
-        let io = |error| StateError::Io { path: path.into(), error };
+        let io = |error| StateError::io(path, error);
         let failed = |error| StateError::of(path, &error);
         let mark = Arc::new(CommitMark::read(path)?);
         files::refuse_emptied(path, mark.found())?;
@@ -219,10 +219,7 @@ fn make_durable(db: &Connection, path: &Path) -> Result<(), StateError> {
 /// ignored: [`rewrite_wal`] writes that file again, and its sync decides.
 pub(super) fn sync_found(path: &Path, sync: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     let _ = sync(&beside(path, "-wal")?);
-    match sync(&beside(path, "")?) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        synced => synced,
-    }
+    unless_missing(sync(&beside(path, "")?)).map(drop)
 }
 
 fn sync_file(path: &Path) -> io::Result<()> {
@@ -234,7 +231,7 @@ fn sync_file(path: &Path) -> io::Result<()> {
 /// its frames, but after a power cut it would accept them. A new commit replaces the first of these frames,
 /// which invalidates the others.
 fn overwrite_uncommitted(opened: &WritableDb, version: usize, path: &Path) -> Result<(), StateError> {
-    let wal_len = files::len(path, "-wal").map_err(|error| StateError::Io { path: path.into(), error })?;
+    let wal_len = files::len(path, "-wal").map_err(|error| StateError::io(path, error))?;
     let overwrite = || {
         let frames: i64 = opened.db.query_row("PRAGMA wal_checkpoint(NOOP)", [], |row| row.get(1))?;
         let page: u32 = opened.db.pragma_query_value(None, "page_size", |row| row.get(0))?;
@@ -256,15 +253,15 @@ fn overwrite_uncommitted(opened: &WritableDb, version: usize, path: &Path) -> Re
 fn rewrite_wal(db: &mut Connection, path: &Path) -> Result<(), StateError> {
     let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate);
     let transaction = transaction.map_err(|error| StateError::of(path, &error))?;
-    let name = beside(path, "-wal").map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-    let written = match RealDisk::new(false).open(&name, Access::Write, FileKind::Cached) {
+    let name = beside(path, "-wal").map_err(|error| StateError::io(path, error))?;
+    let written = match real_disk().open(&name, Access::Write, FileKind::Cached) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         file => file.and_then(|file| {
             rewrite_range(file.as_ref(), 0..file.len()?)?;
             Ok(file.sync()?)
         }),
     };
-    written.map_err(|error| StateError::Io { path: name, error })?;
+    written.map_err(|error| StateError::io(&name, error))?;
     transaction.rollback().map_err(|error| StateError::of(path, &error))
 }
 

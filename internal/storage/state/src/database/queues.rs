@@ -8,7 +8,7 @@ use ottla_storage::{
 };
 use rusqlite::{Connection, OptionalExtension, Row, Rows, params};
 
-use super::{error::RequestError, schema};
+use super::{error::RequestError, schema, statements::run};
 
 pub(super) fn change(db: &Connection, changes: &[QueueChange]) -> Result<(), RequestError> {
     changes.iter().try_for_each(|change| match change {
@@ -19,15 +19,12 @@ pub(super) fn change(db: &Connection, changes: &[QueueChange]) -> Result<(), Req
                 Some(_) => "DELETE FROM shares WHERE group_id = ?1 AND topic = coalesce(?2, topic)",
                 None => "DELETE FROM shares WHERE ?1 IS NULL AND topic = ?2",
             };
-            Ok(db.prepare_cached(sql)?.execute(params![group.as_deref(), topic.map(|it| it.0)]).map(drop)?)
+            run(db, sql, params![group.as_deref(), topic.map(|it| it.0)])
         }
         QueueChange::NoteLog(at, (start, end)) => {
             let sql =
                 "UPDATE shares SET log_start = ?3, log_end = ?4 WHERE topic = ?1 AND partition_index = ?2";
-            Ok(db
-                .prepare_cached(sql)?
-                .execute(params![at.topic.0, at.partition.0, start.0, end.0])
-                .map(drop)?)
+            run(db, sql, params![at.topic.0, at.partition.0, start.0, end.0])
         }
         QueueChange::Add(route, records) => add(db, route, records),
         QueueChange::Remove(route, numbers) => remove(db, route, numbers).map(drop),
@@ -129,7 +126,7 @@ fn count(db: &Connection, route: &RouteRow, records: i64, bytes: i64) -> Result<
     let values =
         params![&*route.topic, route.partition, route.has_dead_letters, records, bytes, &*route.source];
     let number = add.query_row(values, |row| row.get(0))?;
-    db.prepare_cached("DELETE FROM lanes WHERE number = ?1 AND records = 0")?.execute([number])?;
+    run(db, "DELETE FROM lanes WHERE number = ?1 AND records = 0", [number])?;
     Ok(number)
 }
 

@@ -22,6 +22,7 @@ use ottla_storage::{
     GroupRow, MemberRow, OffsetKey, OffsetRow, PendingRecord, Route, RouteSummary, SchemaKey, SchemaRow,
     SecurityRows, SettingsOwner, ShareRow, StoredSettings, TopicRow, TransactionRow,
 };
+use ottla_storage_files::disk::unless_missing;
 use rusqlite::{
     Connection, OpenFlags, OptionalExtension,
     backup::{Backup, StepResult},
@@ -108,7 +109,7 @@ impl ReadOnlyStateDb {
     pub fn open(path: &Path) -> Result<Self, StateError> {
         let durable = CommitMark::read(path)?.found();
         files::refuse_emptied(path, durable)?;
-        let io = |error| StateError::Io { path: path.to_path_buf(), error };
+        let io = |error| StateError::io(path, error);
         let exists = |suffix| beside(path, suffix).and_then(fs::exists).map_err(io);
         // Without a -wal file, no process has the database open, and the main file is complete. If both files
         // exist, the -shm file is the index of a running broker. Otherwise SQLite creates an index in memory.
@@ -141,7 +142,7 @@ impl ReadOnlyStateDb {
 
     /// Verifies the snapshot, and writes it into a new file.
     pub fn copy_to(self, path: &Path) -> Result<(), StateError> {
-        let io = |error| StateError::Io { path: path.to_path_buf(), error };
+        let io = |error| StateError::io(path, error);
         if self.db.is_autocommit() {
             self.take_snapshot()?;
         }
@@ -444,10 +445,7 @@ impl TemporaryCopy {
         let copy = Self { file: dir.join("state.db"), dir };
         fs::copy(path, &copy.file)?;
         for suffix in ["-wal", "-journal"] {
-            match fs::copy(beside(path, suffix)?, beside(&copy.file, suffix)?) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            unless_missing(fs::copy(beside(path, suffix)?, beside(&copy.file, suffix)?))?;
         }
         Ok(copy)
     }

@@ -9,13 +9,12 @@ use std::{
 
 use ottla_records::{Compression, Decompressor};
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_files::disk::RealDisk;
 use rusqlite::{Connection, OpenFlags};
 
 use super::{
     beside,
     error::StateError,
-    files::{self, connect},
+    files::{self, connect, real_disk},
     pages::{self, Depth, PAGE, vfs},
     schema,
 };
@@ -34,17 +33,17 @@ pub(super) fn create_empty(path: &Path) -> Result<(), StateError> {
         Decompressor::new()
             .decompress(Compression::Gzip, EMPTY_GZIP, EMPTY_BYTES_MAX, &mut pages)
             .map_err(io::Error::other)?;
-        let file = RealDisk::new(false).open(&new.copy, Access::CreateNew, FileKind::Durable)?;
+        let file = real_disk().open(&new.copy, Access::CreateNew, FileKind::Durable)?;
         file.write_all_at(&[IoSlice::new(&pages)], 0)?;
         fs::rename(&new.copy, path)
     };
-    create().map_err(|error| StateError::Io { path: path.into(), error })
+    create().map_err(|error| StateError::io(path, error))
 }
 
 /// Writes a durable, single file in the newest format. It counts its commits from `commits` on.
 pub(crate) fn write_sealed(from: &Connection, target: &Path, commits: u64) -> Result<(), StateError> {
     let failed = |error| StateError::of(target, &error);
-    files::hide(target).map_err(|error| StateError::Io { path: target.into(), error })?;
+    files::hide(target).map_err(|error| StateError::io(target, error))?;
     let layout = format!("PRAGMA page_size = {PAGE}; PRAGMA auto_vacuum = NONE; {}", files::WRITE_FREE_PAGES);
     from.execute_batch(&layout).map_err(failed)?;
     vfs::reserve_seals(from);
@@ -73,7 +72,7 @@ pub(super) struct Replacement {
 
 impl Replacement {
     fn begin(path: &Path) -> Result<Self, StateError> {
-        let name = |suffix| beside(path, suffix).map_err(|error| StateError::Io { path: path.into(), error });
+        let name = |suffix| beside(path, suffix).map_err(|error| StateError::io(path, error));
         let replacement = Self { original: name("")?, copy: name(".migrating")? };
         // An interrupted start may have left one.
         replacement.remove_copy();
@@ -89,7 +88,7 @@ impl Replacement {
 
     /// Replaces the database, which this process must have closed. The caller syncs the directory.
     pub(super) fn install(self) -> Result<(), StateError> {
-        let io = |error| StateError::Io { path: self.original.clone(), error };
+        let io = |error| StateError::io(&self.original, error);
         // The last connection removes the journal. It must never meet the new file, not even after a power cut.
         if beside(&self.original, "-wal").and_then(fs::exists).map_err(io)? {
             return Err(StateError::Locked { path: self.original.clone() });

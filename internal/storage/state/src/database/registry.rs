@@ -48,10 +48,15 @@ pub(super) fn complete_copy(
 /// Skips the schema ids that the original of a copy may give out.
 pub(super) fn skip_ids(copy: &Connection, restored_at: Option<TimestampMs>) -> Result<(), RequestError> {
     schema::add_registry(copy)?;
-    let highest = "SELECT coalesce(max(number), 0) FROM registry WHERE kind = 'schema' AND subject = ''";
-    let skip = SchemaChange::skipping_ids(copy.query_row(highest, [], |row| row.get(0))?, restored_at);
+    let skip = SchemaChange::skipping_ids(highest_id(copy)?, restored_at);
     // The copy keeps its version, because a broker without a registry may ignore this row.
     insert(copy, skip.as_slice())
+}
+
+/// The highest schema id, or 0.
+pub(super) fn highest_id(db: &Connection) -> rusqlite::Result<i32> {
+    let select = "SELECT coalesce(max(number), 0) FROM registry WHERE kind = 'schema' AND subject = ''";
+    db.query_row(select, [], |row| row.get(0))
 }
 
 fn revision(db: &Connection) -> Result<u64, RequestError> {

@@ -5,7 +5,7 @@ use ottla_lean::LeanSort;
 use ottla_storage::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, UserRow};
 use rusqlite::{Connection, Row, params};
 
-use super::error::RequestError;
+use super::{error::RequestError, statements::run};
 
 /// Stands for the default of a part of a quota's entity. Names have [`NAMED`] before them.
 const DEFAULT: &str = "*";
@@ -61,31 +61,29 @@ pub(super) fn change(db: &Connection, changes: &[SecurityChange]) -> Result<(), 
                     "INSERT OR REPLACE INTO users (name, mechanism, salt, iterations, stored_key, server_key)
                     VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
                 let UserRow { name, mechanism, salt, iterations, stored_key, server_key } = user;
-                db.prepare_cached(insert)?
-                    .execute(params![name, mechanism, salt, iterations, stored_key, server_key])?;
+                run(db, insert, params![name, mechanism, salt, iterations, stored_key, server_key])?;
             }
             SecurityChange::RemoveUser { name, mechanism } => {
-                db.prepare_cached("DELETE FROM users WHERE name = ?1 AND mechanism = ?2")?
-                    .execute(params![name, mechanism])?;
+                run(db, "DELETE FROM users WHERE name = ?1 AND mechanism = ?2", params![name, mechanism])?;
             }
             SecurityChange::AddAcl(acl) => {
                 let insert = "INSERT OR IGNORE INTO acls
                     (resource_type, pattern_type, resource_name, principal, host, operation, permission)
                     VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
-                db.prepare_cached(insert)?.execute(columns(acl))?;
+                run(db, insert, columns(acl))?;
             }
             SecurityChange::RemoveAcl(acl) => {
                 let delete =
                     "DELETE FROM acls WHERE resource_type = ?1 AND pattern_type = ?2 AND resource_name = ?3
                     AND principal = ?4 AND host = ?5 AND operation = ?6 AND permission = ?7";
-                db.prepare_cached(delete)?.execute(columns(acl))?;
+                run(db, delete, columns(acl))?;
             }
             SecurityChange::SetQuota(QuotaRow { entity, name, value }) => {
                 remove_quota(db, entity, name)?;
                 let insert =
                     "INSERT INTO quotas (user, client_id, ip, name, value) VALUES (?1, ?2, ?3, ?4, ?5)";
                 let [user, client_id, ip] = entity_columns(entity);
-                db.prepare_cached(insert)?.execute(params![user, client_id, ip, name, value])?;
+                run(db, insert, params![user, client_id, ip, name, value])?;
             }
             SecurityChange::RemoveQuota { entity, name } => remove_quota(db, entity, name)?,
         }
@@ -107,8 +105,7 @@ fn columns(acl: &AclRow) -> [&str; 7] {
 fn remove_quota(db: &Connection, entity: &QuotaEntity, name: &str) -> Result<(), RequestError> {
     let delete = "DELETE FROM quotas WHERE user IS ?1 AND client_id IS ?2 AND ip IS ?3 AND name = ?4";
     let [user, client_id, ip] = entity_columns(entity);
-    db.prepare_cached(delete)?.execute(params![user, client_id, ip, name])?;
-    Ok(())
+    run(db, delete, params![user, client_id, ip, name])
 }
 
 fn entity_columns(entity: &QuotaEntity) -> [Option<String>; 3] {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_storage::{SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
 use rusqlite::{Connection, OptionalExtension, params};
 
-use super::error::RequestError;
+use super::{error::RequestError, statements::run};
 
 const BROKER: &str = "broker";
 const THIS_BROKER: &str = "this";
@@ -32,8 +32,7 @@ pub(super) fn replace(
     settings: &StoredSettings,
 ) -> Result<(), RequestError> {
     let (kind, id) = columns(owner);
-    db.prepare_cached("DELETE FROM settings WHERE owner_kind = ?1 AND owner = ?2")?
-        .execute(params![kind, id])?;
+    run(db, "DELETE FROM settings WHERE owner_kind = ?1 AND owner = ?2", params![kind, id])?;
     let mut insert =
         db.prepare_cached("INSERT INTO settings (owner_kind, owner, name, value) VALUES (?1, ?2, ?3, ?4)")?;
     for (name, value) in settings {

@@ -7,9 +7,13 @@ use std::{
 
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{NewTopic, ProducerIdBlock, TopicRow, TopicState};
-use rusqlite::{Connection, OptionalExtension, params};
+use rusqlite::{Connection, params};
 
-use super::{error::RequestError, schema};
+use super::{
+    error::RequestError,
+    schema,
+    statements::{first_value, run},
+};
 
 const NEXT_LOG_ID: &str = "next_log_id";
 const NEXT_PRODUCER_ID: &str = "next_producer_id";
@@ -49,8 +53,7 @@ fn is_taken(db: &Connection, name: &str) -> Result<bool, RequestError> {
 
 fn insert_new(db: &Connection, topic: &NewTopic) -> Result<TopicRow, RequestError> {
     let first = take_ids(db, NEXT_LOG_ID, topic.partitions)?;
-    db.prepare_cached("INSERT INTO topics (id, name, state) VALUES (?1, ?2, 'live')")?
-        .execute(params![topic.id.0, topic.name])?;
+    run(db, "INSERT INTO topics (id, name, state) VALUES (?1, ?2, 'live')", params![topic.id.0, topic.name])?;
     let logs = insert_partitions(db, topic.id, 0..topic.partitions, first)?;
     insert_settings(db, topic.id, &topic.settings)?;
     Ok(TopicRow {
@@ -65,8 +68,7 @@ fn insert_new(db: &Connection, topic: &NewTopic) -> Result<TopicRow, RequestErro
 
 /// Stores a live topic whose log ids are already taken.
 pub(crate) fn insert(db: &Connection, topic: &TopicRow) -> Result<(), RequestError> {
-    db.prepare_cached("INSERT INTO topics (id, name, state) VALUES (?1, ?2, 'live')")?
-        .execute(params![topic.id.0, topic.name])?;
+    run(db, "INSERT INTO topics (id, name, state) VALUES (?1, ?2, 'live')", params![topic.id.0, topic.name])?;
     for (index, log) in (0..).zip(&topic.logs) {
         insert_partitions(db, topic.id, index..index + 1, number(*log)?)?;
     }
@@ -116,7 +118,7 @@ pub(super) fn set_settings(
     if !is_live(db, id)? {
         return Ok(false);
     }
-    db.prepare_cached("DELETE FROM topic_settings WHERE topic = ?1")?.execute([id.0])?;
+    run(db, "DELETE FROM topic_settings WHERE topic = ?1", [id.0])?;
     insert_settings(db, id, settings)?;
     Ok(true)
 }
@@ -148,22 +150,16 @@ pub(crate) fn mark_deleting(db: &Connection, id: TopicId) -> Result<bool, Reques
 
 /// Deletes the row of a topic that was marked as deleted, with its partitions and settings.
 pub(super) fn drop_deleted(db: &Connection, id: TopicId) -> Result<(), RequestError> {
-    db.prepare_cached("DELETE FROM topics WHERE id = ?1 AND state = 'deleting'")?.execute([id.0])?;
-    Ok(())
+    run(db, "DELETE FROM topics WHERE id = ?1 AND state = 'deleting'", [id.0])
 }
 
 /// Records that nothing on the disk refers to this log any more. If its topic is marked as deleted, the log's
 /// row is removed. The topic is removed with the last of its logs.
 pub(super) fn log_is_gone(db: &Connection, log: LogId) -> Result<(), RequestError> {
-    let topic: Option<[u8; 16]> = db
-        .prepare_cached(
-            "SELECT topic FROM partitions JOIN topics ON topics.id = topic
-             WHERE log_id = ?1 AND state = 'deleting'",
-        )?
-        .query_row([number(log)?], |row| row.get(0))
-        .optional()?;
-    let Some(topic) = topic else { return Ok(()) };
-    db.prepare_cached("DELETE FROM partitions WHERE log_id = ?1")?.execute([number(log)?])?;
+    let select = "SELECT topic FROM partitions JOIN topics ON topics.id = topic
+             WHERE log_id = ?1 AND state = 'deleting'";
+    let Some(topic) = first_value(db, select, [number(log)?])? else { return Ok(()) };
+    run(db, "DELETE FROM partitions WHERE log_id = ?1", [number(log)?])?;
     let left = db.prepare_cached("SELECT 1 FROM partitions WHERE topic = ?1")?.exists([topic])?;
     if left { Ok(()) } else { drop_deleted(db, TopicId(topic)) }
 }
@@ -181,14 +177,10 @@ pub(crate) fn skip_producer_ids(db: &Connection, next: i64) -> Result<(), Reques
 
 /// The stored cluster id. If there is none, stores `proposed` and returns it.
 pub(crate) fn cluster_id(db: &Connection, proposed: &str) -> Result<String, RequestError> {
-    let stored = db
-        .prepare_cached("SELECT value FROM meta WHERE key = ?1")?
-        .query_row([CLUSTER_ID], |row| row.get(0))
-        .optional()?;
-    if let Some(stored) = stored {
+    if let Some(stored) = first_value(db, "SELECT value FROM meta WHERE key = ?1", [CLUSTER_ID])? {
         return Ok(stored);
     }
-    db.prepare_cached("INSERT INTO meta (key, value) VALUES (?1, ?2)")?.execute([CLUSTER_ID, proposed])?;
+    run(db, "INSERT INTO meta (key, value) VALUES (?1, ?2)", [CLUSTER_ID, proposed])?;
     Ok(proposed.to_owned())
 }
 
@@ -207,15 +199,12 @@ fn take_ids(db: &Connection, counter: &str, count: u32) -> Result<i64, RequestEr
     let next = first
         .checked_add(count.into())
         .ok_or_else(|| RequestError::Refused(format!("{counter} has reached its limit")))?;
-    db.prepare_cached("UPDATE meta SET value = ?2 WHERE key = ?1")?.execute(params![counter, next])?;
+    run(db, "UPDATE meta SET value = ?2 WHERE key = ?1", params![counter, next])?;
     Ok(first)
 }
 
 fn next_id(db: &Connection, counter: &str) -> Result<i64, RequestError> {
-    let next: Option<i64> = db
-        .prepare_cached("SELECT value FROM meta WHERE key = ?1")?
-        .query_row([counter], |row| row.get(0))
-        .optional()?;
+    let next: Option<i64> = first_value(db, "SELECT value FROM meta WHERE key = ?1", [counter])?;
     match next {
         Some(next) if next >= 0 => Ok(next),
         Some(next) => Err(RequestError::damage(format!("{counter} in table meta is {next}, below zero"))),

@@ -9,6 +9,7 @@ use super::{
     error::RequestError,
     groups::{delete_if_empty, limit, number_or_new},
     offsets::topic_number_or_new,
+    statements::run,
 };
 
 /// At most `max` rows from the id `first` on.
@@ -56,8 +57,8 @@ pub(super) fn pending(db: &Connection, group: &str) -> Result<Vec<OffsetKey>, Re
 pub(super) fn change(db: &Connection, change: &TransactionChange) -> Result<(), RequestError> {
     let number = put(db, &change.row)?;
     for key in &change.partitions {
-        db.prepare_cached("INSERT INTO transaction_partitions VALUES (?1, ?2, ?3) ON CONFLICT DO NOTHING")?
-            .execute(params![number, key.topic.0, key.partition.0])?;
+        let insert = "INSERT INTO transaction_partitions VALUES (?1, ?2, ?3) ON CONFLICT DO NOTHING";
+        run(db, insert, params![number, key.topic.0, key.partition.0])?;
     }
     if let Some((group, offsets)) = change.offsets.as_ref().filter(|(_, offsets)| !offsets.is_empty()) {
         add_offsets(db, number, number_or_new(db, group)?, offsets)?;
@@ -67,8 +68,7 @@ pub(super) fn change(db: &Connection, change: &TransactionChange) -> Result<(), 
 
 /// Deletes an id whose transaction is not open.
 pub(super) fn delete(db: &Connection, id: &str) -> Result<(), RequestError> {
-    db.prepare_cached("DELETE FROM transactions WHERE id = ?1")?.execute([id])?;
-    Ok(())
+    run(db, "DELETE FROM transactions WHERE id = ?1", [id])
 }
 
 /// Writes a row, and returns its number.

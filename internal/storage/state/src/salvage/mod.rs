@@ -24,7 +24,6 @@ use ottla_lean::SortedSet;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::TransactionRow;
 use ottla_storage_files::{
-    disk::RealDisk,
     file_names::STATE_FILE,
     watermark::{STATE_MARK, Watermark},
 };
@@ -33,7 +32,7 @@ use rusqlite::Connection;
 use self::{losses::Losses, pages::Pages};
 use crate::{
     database::{
-        ReadOnlyStateDb, RequestError, StateError, catalog_tables, listing, next_log_id, schema,
+        ReadOnlyStateDb, RequestError, StateError, catalog_tables, listing, next_log_id, real_disk, schema,
         transactions, write_sealed, write_topic_list,
     },
     topic_list::TopicList,
@@ -56,9 +55,9 @@ impl Salvage {
     /// Reads the state database and the topic list of a data directory. Changes neither.
     pub fn read(dir: &Path, found: &FoundLogs, now: TimestampMs) -> Result<Self, StateError> {
         let path = dir.join(STATE_FILE);
-        let pages = Watermark::read(&RealDisk::new(false), &dir.join(STATE_MARK))
+        let pages = Watermark::read(&real_disk(), &dir.join(STATE_MARK))
             .and_then(|mark| Pages::open(&path, mark.unwrap_or(0)))
-            .map_err(|error| StateError::Io { path: path.clone(), error })?;
+            .map_err(|error| StateError::io(&path, error))?;
         Self::build(dir, &pages, &listing::load_file(dir)?, found, now).map_err(temporary)
     }
 
@@ -99,8 +98,7 @@ impl Salvage {
         let (path, mark, commits) =
             (new.join(STATE_FILE), new.join(STATE_MARK), self.commits.saturating_add(1));
         write_sealed(&self.state.db, &path, commits)?;
-        Watermark::store(&RealDisk::new(false), &mark, commits)
-            .map_err(|error| StateError::Io { path: mark, error })?;
+        Watermark::store(&real_disk(), &mark, commits).map_err(|error| StateError::io(&mark, error))?;
         write_topic_list(&path, new)
     }
 
@@ -185,10 +183,7 @@ fn empty_database() -> rusqlite::Result<Connection> {
 }
 
 fn temporary(failure: RequestError) -> StateError {
-    StateError::Io {
-        path: "a temporary database in $TMPDIR or /var/tmp".into(),
-        error: std::io::Error::other(failure),
-    }
+    StateError::io(Path::new("a temporary database in $TMPDIR or /var/tmp"), std::io::Error::other(failure))
 }
 
 /// The first column of a query.

@@ -8,10 +8,10 @@ use std::{
 
 use ottla_lean::SortedMap;
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
-use ottla_storage_files::disk::{RealDisk, read_around_bad_blocks};
+use ottla_storage_files::disk::read_around_bad_blocks;
 
 use crate::database::{
-    APPLICATION_ID, FRAME_HEADER, HEADER, Journal, LOCK_PAGE, PAGE, SEAL, Seal, beside, term,
+    APPLICATION_ID, FRAME_HEADER, HEADER, Journal, LOCK_PAGE, PAGE, SEAL, Seal, beside, real_disk, term,
 };
 
 /// The first page begins with a header of this many bytes.
@@ -151,7 +151,7 @@ fn is_unsealed_header(page: &[u8]) -> bool {
 }
 
 fn open(path: &Path) -> io::Result<Option<Arc<dyn DiskFile>>> {
-    match RealDisk::new(false).open(path, Access::Read, FileKind::Cached) {
+    match real_disk().open(path, Access::Read, FileKind::Cached) {
         // A link without a target may lead to a disk that is not mounted.
         Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => Ok(None),
         file => file.map(Some),

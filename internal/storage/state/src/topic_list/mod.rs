@@ -5,13 +5,10 @@
 
 pub(crate) mod format;
 
-use std::{
-    io::{self, ErrorKind},
-    path::Path,
-};
+use std::{io, path::Path};
 
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_files::disk::read_around_bad_blocks;
+use ottla_storage_files::disk::{read_around_bad_blocks, unless_missing};
 
 pub(crate) use self::format::ListedTopic;
 pub use self::format::{Facts, TopicList};
@@ -25,9 +22,8 @@ const BYTES_MAX: u64 = 256 << 20;
 
 /// A missing file counts as empty.
 pub fn read_topic_list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u8>> {
-    let file = match disk.open(&dir.join(TOPIC_LIST), Access::Read, FileKind::Cached) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        file => file?,
+    let Some(file) = unless_missing(disk.open(&dir.join(TOPIC_LIST), Access::Read, FileKind::Cached))? else {
+        return Ok(Vec::new());
     };
     let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
     read_around_bad_blocks(file.as_ref(), &mut bytes, 0)?;

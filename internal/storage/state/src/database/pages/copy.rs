@@ -12,7 +12,6 @@ use std::{
 };
 
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
-use ottla_storage_files::disk::RealDisk;
 use rusqlite::Connection;
 
 use super::{
@@ -23,7 +22,7 @@ use super::{
     seal::{BUILT, LOCK_PAGE, PAGE, Seal, number_in, term},
     vfs,
 };
-use crate::database::beside;
+use crate::database::{beside, real_disk};
 
 /// The position of the number of pages in SQLite's header.
 const PAGE_COUNT_AT: usize = 28;
@@ -68,8 +67,7 @@ pub struct CommittedPages<'a> {
 impl<'a> CommittedPages<'a> {
     pub(crate) fn open(db: &'a Connection, versions: &'a PageVersions) -> io::Result<Self> {
         let guard = vfs::guard(db).ok_or(ErrorKind::Unsupported)?;
-        let journal =
-            RealDisk::new(false).open(&beside(&versions.path, "-wal")?, Access::Read, FileKind::Cached)?;
+        let journal = real_disk().open(&beside(&versions.path, "-wal")?, Access::Read, FileKind::Cached)?;
         if versions.ledger.lock().in_journal.is_none() {
             let frames = Journal::read(&|buf, at| journal.read_at(buf, at), versions.last_commit())?.frames;
             versions.ledger.lock().in_journal =

@@ -2,8 +2,7 @@
 //! would let the journal grow.
 
 use std::{
-    fs,
-    io::{self, ErrorKind},
+    fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -11,7 +10,7 @@ use std::{
 
 use ottla_storage::{Access, Damage, Disk, DiskFile, FileKind};
 use ottla_storage_files::{
-    disk::{AlignedBuffer, Pace, RealDisk, UncachedFile, read_around_bad_blocks},
+    disk::{AlignedBuffer, Pace, UncachedFile, read_around_bad_blocks, unless_missing},
     faults::Stopping,
 };
 use parking_lot::Mutex;
@@ -22,7 +21,7 @@ use super::{
     ledger::SharedLedger,
     seal::{PAGE, Seal},
 };
-use crate::database::beside;
+use crate::database::{beside, files::direct_disk};
 
 /// How many pages are read at a time.
 const STEP: usize = 32;
@@ -38,7 +37,7 @@ pub(crate) struct PageScrubber {
 impl PageScrubber {
     pub(crate) fn new(path: &Path, ledger: SharedLedger) -> io::Result<Self> {
         let inode = fs::metadata(path)?.ino();
-        let file = RealDisk::new(true).open(path, Access::Read, FileKind::Direct)?;
+        let file = direct_disk().open(path, Access::Read, FileKind::Direct)?;
         Ok(Self { path: path.into(), inode, file: Mutex::new(Some(file)), ledger })
     }
 
@@ -66,10 +65,7 @@ impl PageScrubber {
                 self.ledger.lock().judge_stored(number, seal, copied);
             }
         }
-        let is_gone = match fs::metadata(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => true,
-            found => found?.ino() != self.inode,
-        };
+        let is_gone = unless_missing(fs::metadata(&self.path))?.is_none_or(|found| found.ino() != self.inode);
         let mut ledger = self.ledger.lock();
         let outdated = ledger.has_wrong_sum().then_some(OUTDATED_PAGES);
         ledger.damage.set_file(is_gone.then_some("it was removed or replaced").or(outdated));
@@ -81,12 +77,10 @@ impl PageScrubber {
         let ledger = self.ledger.lock();
         let (commits, copied) = (ledger.commits(), ledger.copied());
         drop(ledger);
-        let file =
-            UncachedFile::open(&RealDisk::new(true), &beside(&self.path, "-wal")?, Box::new(|_| Ok(())));
-        let journal = match file {
-            Err(error) if error.kind() == ErrorKind::NotFound => Journal::default(),
-            Err(error) => return Err(error),
-            Ok(file) => {
+        let file = UncachedFile::open(&direct_disk(), &beside(&self.path, "-wal")?, Box::new(|_| Ok(())));
+        let journal = match unless_missing(file)? {
+            None => Journal::default(),
+            Some(file) => {
                 Journal::read(&|buf, at| pace(buf.len()).and_then(|()| file.read_at(buf, at)), commits)?
             }
         };

@@ -2,10 +2,10 @@
 //!
 //! This reads the database through SQLite's own descriptor, because closing another one would release SQLite's locks.
 
-use std::{io::ErrorKind, path::Path};
+use std::path::Path;
 
 use ottla_storage::{Access, Disk, FileKind};
-use ottla_storage_files::disk::{RealDisk, read_around_bad_blocks};
+use ottla_storage_files::disk::{read_around_bad_blocks, unless_missing};
 use rusqlite::Connection;
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
     seal::{BUILT, LOCK_PAGE, PAGE},
     vfs,
 };
-use crate::database::{beside, error::StateError};
+use crate::database::{beside, error::StateError, real_disk};
 
 /// The most pages that a quick verification reads: 16 MiB.
 const QUICK_PAGES: u32 = 4096;
@@ -49,13 +49,10 @@ pub(crate) fn verify(
     }
     let Some(guard) = guard else { return Ok(None) };
     let journal = beside(path, "-wal").and_then(|name| {
-        let file = RealDisk::new(false).open(&name, Access::Read, FileKind::Cached)?;
+        let file = real_disk().open(&name, Access::Read, FileKind::Cached)?;
         Journal::read(&|buf, at| read_around_bad_blocks(file.as_ref(), buf, at), commits)
     });
-    let journal = match journal {
-        Err(error) if error.kind() == ErrorKind::NotFound => Journal::default(),
-        read => read.map_err(|error| StateError::Io { path: path.into(), error })?,
-    };
+    let journal = unless_missing(journal).map_err(|error| StateError::io(path, error))?.unwrap_or_default();
     read_pages(guard, journal, count, depth == Depth::Full || count <= QUICK_PAGES).map(Some).map_err(damaged)
 }
 
