@@ -22,7 +22,7 @@ use std::{
 use ottla_lean::SortedSet;
 use ottla_storage::{Access, Disk, FileKind};
 
-use crate::file_names::STATE_FILE;
+use crate::{disk::unless_missing, file_names::STATE_FILE};
 
 /// Where new files are written.
 const UNFINISHED: &str = "repair.new";
@@ -118,10 +118,8 @@ pub fn finish(disk: &dyn Disk, root: &Path) -> Result<Option<PathBuf>, Failure> 
     sync_all()?;
     let beside_state = if moves.contains(&STATE_FILE.into()) { &BESIDE_STATE[..] } else { &[] };
     for name in moves.iter().map(PathBuf::as_path).chain(beside_state.iter().map(Path::new)) {
-        match disk.rename(&root.join(name), &ready.join(name)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            moved => moved.map_err(|error| (root.join(name), error))?,
-        }
+        let old = root.join(name);
+        unless_missing(disk.rename(&old, &ready.join(name))).map_err(|error| (old, error))?;
     }
     // The old files must be durable in their new place before others take their names.
     sync_all()?;
@@ -141,11 +139,10 @@ pub fn finish(disk: &dyn Disk, root: &Path) -> Result<Option<PathBuf>, Failure> 
 fn take_over_sealed(disk: &dyn Disk, old: &Path, new: &Path) -> Result<(), Failure> {
     for name in names(disk, new)? {
         let (from, to) = (old.join(&name), new.join(&name));
-        match disk.file_len(&to).and_then(|len| if len == 0 { disk.rename(&from, &to) } else { Ok(()) }) {
-            // Its loss must not keep this repair from ending. The next one names the offsets.
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            moved => moved.map_err(|error| (from, error))?,
-        }
+        let moved =
+            disk.file_len(&to).and_then(|len| if len == 0 { disk.rename(&from, &to) } else { Ok(()) });
+        // The loss of a file must not keep this repair from ending. The next one names the offsets.
+        unless_missing(moved).map_err(|error| (from, error))?;
     }
     sync(disk, [new, old])
 }
@@ -185,10 +182,8 @@ fn new_files(disk: &dyn Disk, new: &Path) -> Result<NewFiles, Failure> {
 
 /// The names in a directory; none if it does not exist.
 fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Failure> {
-    match disk.list(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        names => names.map_err(|error| (dir.to_path_buf(), error)),
-    }
+    let names = unless_missing(disk.list(dir)).map_err(|error| (dir.to_path_buf(), error))?;
+    Ok(names.unwrap_or_default())
 }
 
 /// Makes the names in these directories durable.
@@ -211,10 +206,7 @@ fn sync<'a>(disk: &dyn Disk, dirs: impl IntoIterator<Item = &'a Path>) -> Result
 /// Removes a directory with everything in it, if it exists.
 fn remove_all(disk: &dyn Disk, dir: &Path) -> Result<(), Failure> {
     let fail = |error| (dir.to_path_buf(), error);
-    let names = match disk.list(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        names => names.map_err(fail)?,
-    };
+    let Some(names) = unless_missing(disk.list(dir)).map_err(fail)? else { return Ok(()) };
     for name in names {
         let path = dir.join(name);
         match disk.remove_file(&path) {

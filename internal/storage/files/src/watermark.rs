@@ -13,7 +13,7 @@ use std::{
 
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 
-use crate::disk::{is_bad_block, is_full};
+use crate::disk::{is_bad_block, is_full, unless_missing};
 
 /// Holds the number after that of the last durable WAL record.
 pub const WAL_MARK: &str = "wal.mark";
@@ -80,11 +80,8 @@ pub fn unless_full<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Opens a small file that the caller will overwrite.
 pub fn open_or_create(disk: &dyn Disk, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-    let file = match disk.open(path, Access::Write, FileKind::Cached) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            return disk.open(path, Access::CreateNew, FileKind::Cached);
-        }
-        opened => opened?,
+    let Some(file) = unless_missing(disk.open(path, Access::Write, FileKind::Cached))? else {
+        return disk.open(path, Access::CreateNew, FileKind::Cached);
     };
     // The system reads a block before it overwrites a part of it.
     if file.read_at(&mut [0], 0).is_err_and(|error| is_bad_block(&error)) {

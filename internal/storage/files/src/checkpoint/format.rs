@@ -149,8 +149,7 @@ fn decode_frame(bytes: &[u8], number: u64) -> Option<(Increment, usize)> {
     let crc = u32::from_le_bytes(header[4..8].try_into().ok()?);
     let end = FRAME_HEADER.checked_add(payload)?;
     let covered = bytes.get(8..end)?;
-    let found = u64::from_le_bytes(header[8..16].try_into().ok()?);
-    if found != number || crc32c::crc32c(covered) != crc {
+    if frame_number(header) != number || crc32c::crc32c(covered) != crc {
         return None;
     }
     let mut payload = &bytes[FRAME_HEADER..end];

@@ -85,35 +85,32 @@ impl Checkpoints {
                 what: "it is missing, but checkpoint.mark names it",
             });
         }
-        let next_number = newest.map_or(1, |number| number + 1);
-        let (mut current, mut unreadable_frame, mut last_increment) = (Checkpoint::default(), None, 0..0);
-        let (mut found_end, mut found_older_format) = (None, false);
-        if let Some(number) = newest {
-            let path = path(&dir, number);
-            let bytes = read_file(disk.as_ref(), &path).map_err(io(&path))?;
-            let (mut last, mut frames) = (0, 0);
-            let end = decode_frames(&bytes, &path, |at, frame| {
-                (last, frames) = (at, frames + 1);
-                current.apply(frame);
-            })?;
-            if last > FILE_HEADER {
-                last_increment = last as u64..end as u64;
-            }
-            (found_end, found_older_format) =
-                (Some((end as u64, frames)), !format::is_current_format(&bytes));
-            unreadable_frame = (end < bytes.len()).then_some((path, end));
-        }
-        Ok(Self {
+        let mut loaded = Self {
             disk,
             dir,
-            current,
-            unreadable_frame,
-            last_increment,
-            found_end,
-            found_older_format,
+            current: Checkpoint::default(),
+            unreadable_frame: None,
+            last_increment: 0..0,
+            found_end: None,
+            found_older_format: false,
             file: None,
-            next_number,
-        })
+            next_number: newest.map_or(1, |number| number + 1),
+        };
+        let Some(number) = newest else { return Ok(loaded) };
+        let path = path(&loaded.dir, number);
+        let bytes = read_file(loaded.disk.as_ref(), &path).map_err(io(&path))?;
+        let (mut last, mut frames) = (0, 0);
+        let end = decode_frames(&bytes, &path, |at, frame| {
+            (last, frames) = (at, frames + 1);
+            loaded.current.apply(frame);
+        })?;
+        if last > FILE_HEADER {
+            loaded.last_increment = last as u64..end as u64;
+        }
+        loaded.found_end = Some((end as u64, frames));
+        loaded.found_older_format = !format::is_current_format(&bytes);
+        loaded.unreadable_frame = (end < bytes.len()).then_some((path, end));
+        Ok(loaded)
     }
 
     /// The path of the file found at the start and the position of its last frame, if that frame is
@@ -215,11 +212,7 @@ impl Checkpoints {
 
     /// Makes an increment durable. An increment that begins a file must list every log.
     pub fn write(&mut self, increment: Increment) -> io::Result<()> {
-        let written = self.try_write(increment);
-        if written.is_err() {
-            self.file = None;
-        }
-        written
+        self.try_write(increment).inspect_err(|_| self.file = None)
     }
 
     fn try_write(&mut self, mut increment: Increment) -> io::Result<()> {

@@ -6,12 +6,11 @@
 //! because no checkpoint lists them.
 
 use std::{
-    fs,
-    io::{self, ErrorKind},
+    fs, io,
     path::{Path, PathBuf},
 };
 
-use crate::{checkpoint, segment::parse_dir_name, wal};
+use crate::{checkpoint, disk::unless_missing, segment::parse_dir_name, wal};
 
 /// Which parts are missing, and whether there is any data.
 #[derive(Debug)]
@@ -46,10 +45,7 @@ impl DataDirParts {
 /// exist.
 fn newest(dir: &Path, number_of: impl Fn(&Path) -> Option<u64>) -> Result<Option<u64>, (PathBuf, io::Error)> {
     let fail = |error| (dir.to_path_buf(), error);
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        entries => entries.map_err(fail)?,
-    };
+    let Some(entries) = unless_missing(fs::read_dir(dir)).map_err(fail)? else { return Ok(None) };
     let mut newest = None;
     for entry in entries {
         newest = newest.max(number_of(Path::new(&entry.map_err(fail)?.file_name())));

@@ -101,22 +101,21 @@ impl FileHeader {
         if version > VERSION {
             return Err(FileHeaderError::Newer(version));
         }
-        let decoded = Self {
+        Ok(Self {
             version,
             is_buffered: header[48] == 1,
             sequence: u64_at(header, 16),
             salt: u64_at(header, 24),
             file_len: u64_at(header, 32),
             first_lsn: u64_at(header, 40),
-        };
-        Ok(decoded)
+        })
     }
 
     /// Finds a header for a file of `file_len` bytes whose own header is damaged, from its first record. The
     /// salt may differ from the original one, but it gives the same CRCs. `None` if no record begins here.
     pub fn from_first_record(record: &[u8], file_len: u64) -> Option<Self> {
         let header = RecordHeader::peek(record)?;
-        let covered = record.get(12..RECORD_FIXED + header.entries as usize * ENTRY_LEN)?;
+        let covered = record.get(12..RecordHeader::unpadded_len(header.entries as usize))?;
         let after_salt = covered.iter().rev().fold(!u32_at(record, 8), |state, byte| unwind(state, *byte));
         // Four zeros, followed by the four bytes that lead to this state.
         let after_zeros = !crc32c::crc32c(&[0; 4]);

@@ -22,11 +22,15 @@ pub struct Record {
 
 /// Reads the record with number `lsn`. `None` if it is missing or incomplete.
 pub fn read_record(bytes: &[u8], file: &FileHeader, lsn: u64) -> Option<Record> {
-    let header = RecordHeader::peek(bytes)?;
-    if header.lsn != lsn {
-        return None;
-    }
-    check_record(bytes, file, &header)
+    let header = RecordHeader::peek(bytes).filter(|header| header.lsn == lsn)?;
+    let entries = check_directory(bytes, file, &header)?;
+    let bytes = bytes.get(..header.len as usize)?;
+    let checked = |entry: Entry| match &entry {
+        Entry::Append(append) => Some((entry, Some(check_batch(bytes, append)?))),
+        Entry::LogStart { .. } => Some((entry, None)),
+    };
+    let entries = entries.into_iter().map(checked).collect::<Option<Vec<_>>>()?;
+    Some(Record { len: header.len as usize, entries })
 }
 
 /// Whether a record with number `lsn` or higher and a valid header begins here.
@@ -36,22 +40,10 @@ fn read_any_record(bytes: &[u8], file: &FileHeader, lsn: u64) -> bool {
 }
 
 fn check_directory(bytes: &[u8], file: &FileHeader, header: &RecordHeader) -> Option<Vec<Entry>> {
-    let same_file = header.file_sequence == file.sequence;
-    if !same_file {
+    if header.file_sequence != file.sequence {
         return None;
     }
     header.directory(file.salt, bytes.get(..RecordHeader::padded_len(header.entries as usize))?)
-}
-
-fn check_record(bytes: &[u8], file: &FileHeader, header: &RecordHeader) -> Option<Record> {
-    let entries = check_directory(bytes, file, header)?;
-    let bytes = bytes.get(..header.len as usize)?;
-    let checked = |entry: Entry| match &entry {
-        Entry::Append(append) => Some((entry, Some(check_batch(bytes, append)?))),
-        Entry::LogStart { .. } => Some((entry, None)),
-    };
-    let entries = entries.into_iter().map(checked).collect::<Option<Vec<_>>>()?;
-    Some(Record { len: header.len as usize, entries })
 }
 
 /// Checks the batch that an entry refers to, and returns its header.

@@ -73,7 +73,7 @@ pub enum WalError {
 }
 
 /// The result of a scan.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Scan {
     /// Files with records that are still needed, oldest first.
     pub live: Vec<Arc<WalFile>>,
@@ -124,15 +124,11 @@ pub fn scan(
             scan.next_lsn = file.header.first_lsn;
         }
         if file.header.first_lsn != scan.next_lsn {
-            return Err(damaged(
-                dir,
-                file.number,
-                0,
-                format!(
-                    "it begins with record {}, but {} was expected",
-                    file.header.first_lsn, scan.next_lsn
-                ),
-            ));
+            let what = format!(
+                "it begins with record {}, but {} was expected",
+                file.header.first_lsn, scan.next_lsn
+            );
+            return Err(damaged(dir, file.number, 0, what));
         }
         let may_have_gaps = file.header.is_buffered && !checkpoint.clean && index + 1 == scan.live.len();
         (scan.next_lsn, scan.last_record, scan.has_gap) =
@@ -164,16 +160,7 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, checkpoint: &Checkpoint) -> 
         let path = path.to_path_buf();
         move |error| WalError::Io { path, error }
     };
-    let mut scan = Scan {
-        live: Vec::new(),
-        spares: Vec::new(),
-        superfluous: Vec::new(),
-        next_lsn: 1,
-        next_sequence: 1,
-        last_record: 0..0,
-        has_gap: false,
-        last_outside_ring: 0,
-    };
+    let mut scan = Scan { next_lsn: 1, next_sequence: 1, ..Scan::default() };
     // Files with a damaged header: the file number, and the sequence in the first record.
     let mut headless: Vec<(u64, u64)> = Vec::new();
     let mut unseen: HashSet<u64> = checkpoint.sealed.iter().map(|file| file.number).collect();
@@ -192,9 +179,11 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, checkpoint: &Checkpoint) -> 
         let file = disk.open(&path, Access::Write, FileKind::Durable).map_err(io(&path))?;
         let len = file.len().map_err(io(&path))?;
         let header = read_header(file.as_ref()).map_err(io(&path))?;
+        if let Ok(header) = header {
+            scan.next_sequence = scan.next_sequence.max(header.sequence.saturating_add(1));
+        }
         match header {
             Ok(header) if header.sequence >= checkpoint.replay_from => {
-                scan.next_sequence = scan.next_sequence.max(header.sequence.saturating_add(1));
                 let header = FileHeader { file_len: header.file_len.min(len), ..header };
                 scan.live.push(Arc::new(WalFile { file, header, number }));
             }
@@ -205,11 +194,8 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, checkpoint: &Checkpoint) -> 
             // sequences of the other files show whether any file is missing.
             Ok(_) | Err(FileHeaderError::Unused | FileHeaderError::Damaged) => {
                 if header == Err(FileHeaderError::Damaged) {
-                    let first = read_block(file.as_ref(), BLOCK as u64).map_err(io(&path))?;
+                    let first = read_aligned(file.as_ref(), BLOCK as u64, BLOCK).map_err(io(&path))?;
                     headless.extend(RecordHeader::peek(&first).map(|record| (number, record.file_sequence)));
-                }
-                if let Ok(header) = header {
-                    scan.next_sequence = scan.next_sequence.max(header.sequence.saturating_add(1));
                 }
                 if len == file_len && scan.spares.len() < SPARES_MAX {
                     scan.spares.push(Spare { file, number, len });
@@ -221,12 +207,8 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, checkpoint: &Checkpoint) -> 
     }
     // The checkpoint may be the outdated part. Recovery would then cut the only copy of these records off their segments.
     if let Some(number) = unseen.into_iter().min() {
-        return Err(damaged(
-            dir,
-            number,
-            0,
-            "the file is missing, and the checkpoint lists records in it".into(),
-        ));
+        let what = "the file is missing, and the checkpoint lists records in it";
+        return Err(damaged(dir, number, 0, what.into()));
     }
     scan.live.lean_sort_by_key(|file| file.header.sequence);
     // If power fails while a header is being written, the file has no record of that use. This file has one, so
@@ -239,13 +221,7 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, checkpoint: &Checkpoint) -> 
 
 /// Reads the header of a file.
 pub fn read_header(file: &dyn DiskFile) -> io::Result<Result<FileHeader, FileHeaderError>> {
-    Ok(FileHeader::decode(&read_block(file, 0)?))
-}
-
-fn read_block(file: &dyn DiskFile, at: u64) -> io::Result<Bytes> {
-    let mut piece = AlignedBuffer::new(BLOCK);
-    let read = file.read_at(&mut piece[..BLOCK], at)?;
-    Ok(Bytes::from_owner(piece).slice(..read))
+    Ok(FileHeader::decode(&read_aligned(file, 0, BLOCK)?))
 }
 
 /// Checks that every file from the first needed one on exists.

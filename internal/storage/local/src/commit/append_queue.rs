@@ -112,6 +112,27 @@ struct IntakeBuffer {
     closed: Option<AppendError>,
 }
 
+impl IntakeBuffer {
+    /// Turns the open piece into a parcel. If `keep_rest` is set, the unused part stays open.
+    fn finish_parcel(&mut self, keep_rest: bool) {
+        if self.appends.is_empty() {
+            return;
+        }
+        let Some(mut open) = self.open.take() else { return };
+        let used = self.used;
+        let mut piece = open.split_to(used.next_multiple_of(BLOCK));
+        // Clear data from an earlier use, so that it is not written to the disk again.
+        piece.as_mut_slice()[used..].fill(0);
+        if keep_rest && open.len() > 0 {
+            self.open = Some(open);
+        }
+        self.used = 0;
+        let next = Vec::with_capacity(self.appends.len().min(64));
+        let appends = std::mem::replace(&mut self.appends, next);
+        self.full.push(Parcel::new(piece, appends));
+    }
+}
+
 /// One network thread's intake.
 #[derive(Debug)]
 pub(crate) struct Intake {
@@ -142,10 +163,10 @@ impl Intake {
             return Err(why.clone());
         }
         if len >= OWN_PARCEL_BYTES {
-            self.seal(&mut buffer, true);
+            buffer.finish_parcel(true);
         }
         if buffer.open.as_ref().is_none_or(|open| open.len() - buffer.used < len) {
-            self.seal(&mut buffer, false);
+            buffer.finish_parcel(false);
             buffer.open = Some(arena.piece(len));
             buffer.used = 0;
         }
@@ -182,7 +203,7 @@ impl Intake {
         buffer.appends.extend(view_batch);
         if len >= OWN_PARCEL_BYTES {
             // The rest of a large block would keep all of it in use until further batches have filled it.
-            self.seal(&mut buffer, len <= ARENA_BLOCK);
+            buffer.finish_parcel(len <= ARENA_BLOCK);
         }
         Ok(buffer.group)
     }
@@ -190,7 +211,7 @@ impl Intake {
     /// Takes all waiting parcels.
     pub(crate) fn take(&self, into: &mut impl Extend<Parcel>) {
         let mut buffer = self.buffer.lock();
-        self.seal(&mut buffer, true);
+        buffer.finish_parcel(true);
         into.extend(buffer.full.drain(..));
         buffer.group = Arrivals::default();
     }
@@ -215,24 +236,5 @@ impl Intake {
     /// Closes the intake. Later appends fail with `why`.
     pub(crate) fn close(&self, why: AppendError) {
         self.buffer.lock().closed = Some(why);
-    }
-
-    /// Turns the open piece into a parcel. If `keep_rest` is set, the unused part stays open.
-    fn seal(&self, buffer: &mut IntakeBuffer, keep_rest: bool) {
-        if buffer.appends.is_empty() {
-            return;
-        }
-        let Some(mut open) = buffer.open.take() else { return };
-        let used = buffer.used;
-        let mut piece = open.split_to(used.next_multiple_of(BLOCK));
-        // Clear data from an earlier use, so that it is not written to the disk again.
-        piece.as_mut_slice()[used..].fill(0);
-        if keep_rest && open.len() > 0 {
-            buffer.open = Some(open);
-        }
-        buffer.used = 0;
-        let next = Vec::with_capacity(buffer.appends.len().min(64));
-        let appends = std::mem::replace(&mut buffer.appends, next);
-        buffer.full.push(Parcel::new(piece, appends));
     }
 }

@@ -161,25 +161,21 @@ impl Commit {
         for Placement { parcel, append, placed, position, bypassed } in placements {
             let header = &append.header;
             append.log.traffic().appended(header);
-            let entry = bypassed.is_none().then(|| TailEntry {
-                base: placed.base,
-                next: Offset(placed.base.0 + i64::from(header.last_offset_delta) + 1),
-                epoch: placed.epoch,
-                max_timestamp: header.max_timestamp,
-                bytes: Some(parcels[parcel].0.slice(append.range())),
-                wal: wal.clone(),
-                at: record_at + u64::from(position),
-                len: header.length as u32,
-                crc: header.crc,
-            });
-            let log_start = if let Some(entry) = entry {
+            let log_start = if bypassed.is_none() {
+                let entry = TailEntry {
+                    base: placed.base,
+                    next: Offset(placed.base.0 + i64::from(header.last_offset_delta) + 1),
+                    epoch: placed.epoch,
+                    max_timestamp: header.max_timestamp,
+                    bytes: Some(parcels[parcel].0.slice(append.range())),
+                    wal: wal.clone(),
+                    at: record_at + u64::from(position),
+                    len: header.length as u32,
+                    crc: header.crc,
+                };
                 new_bytes += header.length;
-                append.log.state.append(
-                    entry,
-                    header,
-                    Outcome::of(header, &parcels[parcel].0[append.at..]),
-                    now,
-                )
+                let outcome = Outcome::of(header, &parcels[parcel].0[append.at..]);
+                append.log.state.append(entry, header, outcome, now)
             } else {
                 append.log.bounds().log_start
             };

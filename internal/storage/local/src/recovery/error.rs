@@ -1,6 +1,9 @@
 //! Why recovery fails.
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use ottla_records::LogId;
 use ottla_storage_files::{checkpoint::CheckpointError, wal::WalError};
@@ -65,4 +68,11 @@ pub enum RecoveryError {
         path: PathBuf,
         error: io::Error,
     },
+}
+
+impl RecoveryError {
+    /// Adds the path to an I/O error, for `map_err`.
+    pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |error| Self::Io { path: path.into(), error }
+    }
 }

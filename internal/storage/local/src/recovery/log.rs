@@ -7,8 +7,9 @@ use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampT
 use ottla_storage::{LogSettings, Producers};
 use ottla_storage_files::{
     checkpoint::{LogCheckpoint, LogTransactions},
+    disk::unless_missing,
     segment::{self, Cleaned, OFFSET_ENTRY, Part, TIME_ENTRY, parse_name},
-    wal::{AppendEntry, Entry, Replayed},
+    wal::{Entry, Replayed},
 };
 
 use super::error::RecoveryError;
@@ -48,22 +49,13 @@ impl RecoveringLog {
         producers: &mut Producers,
         now: TimestampMs,
     ) -> Result<(), String> {
-        match event.entry {
+        let append = match event.entry {
+            Entry::Append(append) => append,
             Entry::LogStart { offset, .. } => {
                 self.view.log_start = self.view.log_start.max(*offset);
-                Ok(())
+                return Ok(());
             }
-            Entry::Append(append) => self.replay_append(event, append, producers, now),
-        }
-    }
-
-    fn replay_append(
-        &mut self,
-        event: &Replayed<'_>,
-        append: &AppendEntry,
-        producers: &mut Producers,
-        now: TimestampMs,
-    ) -> Result<(), String> {
+        };
         let Some(header) = event.header else { return Err("an append without a batch".into()) };
         let known = (&mut self.view.transactions, self.state_end);
         follow_producer(event.entry.log(), known, producers, &header, event.outcome, now);
@@ -125,16 +117,11 @@ impl RecoveringLog {
         has_dir: bool,
     ) -> Result<LogView, RecoveryError> {
         let dir = files.dir(id);
-        let fail = |path: PathBuf| move |error| RecoveryError::Io { path, error };
-        let mut names = if has_dir {
-            list_log_dir(files.disk().as_ref(), &dir).map_err(fail(dir.clone()))?
-        } else {
-            Vec::new()
-        };
+        let fail = RecoveryError::io(&dir);
+        let mut names =
+            if has_dir { list_log_dir(files.disk().as_ref(), &dir).map_err(fail)? } else { Vec::new() };
         if names.iter().any(|name| segment::is_temporary(name)) {
-            names = recover_swap(files, id, &names)
-                .and_then(|()| files.disk().list(&dir))
-                .map_err(fail(dir.clone()))?;
+            names = recover_swap(files, id, &names).and_then(|()| files.disk().list(&dir)).map_err(fail)?;
         }
         let mut bases: Vec<Offset> =
             names.iter().filter_map(|name| parse_name(name)).map(|(base, _)| base).collect();
@@ -156,7 +143,7 @@ impl RecoveringLog {
             // Retention was removing this segment. Its files are removed one by one, so some may be left.
             let expired = Some(base) < active && next.is_some_and(|next| next <= self.view.log_start);
             if begun_later || expired {
-                files.remove(id, base, &mut drop).map_err(fail(dir.clone()))?;
+                files.remove(id, base, &mut drop).map_err(fail)?;
             } else if Some(base) < active {
                 let cleaned = cleaned(files, id, base, next.unwrap_or(self.view.flushed_end))?;
                 let segment = closed_segment(files, id, base)?.with_cleaned(cleaned);
@@ -172,7 +159,9 @@ impl RecoveringLog {
             if let Some(from) = self.indexed_len.filter(|_| !cut_short) {
                 match extend_indexes(files, id, active, from) {
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => cut_short = true,
-                    extended => extended.map_err(fail(files.path(id, active.base, Part::Index)))?,
+                    extended => {
+                        extended.map_err(RecoveryError::io(&files.path(id, active.base, Part::Index)))?
+                    }
                 }
             }
             if cut_short {
@@ -180,7 +169,8 @@ impl RecoveringLog {
                 // which a start reads a whole segment.
                 let settings = LogSettings::default();
                 let rebuilt = rebuild(files, id, active.base, active.len, &settings, false);
-                let rebuilt = rebuilt.map_err(fail(files.path(id, active.base, Part::Index)))?;
+                let rebuilt =
+                    rebuilt.map_err(RecoveryError::io(&files.path(id, active.base, Part::Index)))?;
                 if self.indexed_len.is_some() {
                     *active = rebuilt;
                 }
@@ -249,11 +239,7 @@ fn check_not_cleaned(
 fn closed_segment(files: &SegmentFiles, id: LogId, base: Offset) -> Result<Segment, RecoveryError> {
     let len = |part| {
         let path = files.path(id, base, part);
-        match files.disk().file_len(&path) {
-            Ok(len) => Ok(Some(len)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(RecoveryError::Io { path, error }),
-        }
+        unless_missing(files.disk().file_len(&path)).map_err(RecoveryError::io(&path))
     };
     let Some(log_len) = len(Part::Log)? else {
         let path = files.path(id, base, Part::Log);
@@ -274,22 +260,16 @@ fn cleaned(
     end: Offset,
 ) -> Result<Option<Cleaned>, RecoveryError> {
     let path = files.path(id, base, Part::Cleaned);
-    match Cleaned::read(files.disk().as_ref(), &path) {
-        Ok(found) => Ok(Some(found.filter(|it| it.end == end).unwrap_or(Cleaned::unknown(base, end)))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(RecoveryError::Io { path, error }),
-    }
+    let read =
+        unless_missing(Cleaned::read(files.disk().as_ref(), &path)).map_err(RecoveryError::io(&path))?;
+    Ok(read.map(|found| found.filter(|it| it.end == end).unwrap_or(Cleaned::unknown(base, end))))
 }
 
 /// Cuts a file of a segment to its length at the checkpoint. Returns `true` for an index that is
 /// missing or shorter than that.
 fn cut(files: &SegmentFiles, id: LogId, base: Offset, part: Part, len: u64) -> Result<bool, RecoveryError> {
     let path = files.path(id, base, part);
-    let fail = |error| RecoveryError::Io { path: path.clone(), error };
-    let there = match files.disk().file_len(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        other => Some(other.map_err(fail)?),
-    };
+    let there = unless_missing(files.disk().file_len(&path)).map_err(RecoveryError::io(&path))?;
     if part == Part::Log && there.is_none_or(|there| there < len) {
         let what = match there {
             None => "it is missing".into(),
@@ -298,7 +278,7 @@ fn cut(files: &SegmentFiles, id: LogId, base: Offset, part: Part, len: u64) -> R
         return Err(RecoveryError::Segment { path, what });
     }
     if there.is_some_and(|there| there > len) {
-        files.get(id, base, part).and_then(|file| file.set_len(len)).map_err(fail)?;
+        files.get(id, base, part).and_then(|file| file.set_len(len)).map_err(RecoveryError::io(&path))?;
     }
     Ok(there.is_none_or(|there| there < len))
 }

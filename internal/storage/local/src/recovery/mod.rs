@@ -25,7 +25,7 @@ use ottla_storage::{
 use ottla_storage_files::{
     causes::{DISK_UNRELIABLE, UNSYNCED_LOST},
     checkpoint::{Checkpoint, Checkpoints},
-    disk::{rewrite_range, write_zeros},
+    disk::{rewrite_range, unless_missing, write_zeros},
     segment::{Part, parse_dir_name},
     wal::{Scan, WalError, path, scan},
 };
@@ -129,7 +129,7 @@ fn recover_from(
     let first_incarnation = checkpoints.is_new() && wal.live.is_empty();
     // No run writes a WAL file or a segment before its checkpoint is durable.
     if !first_incarnation {
-        make_found_durable(disk, files, &wal_dir, &checkpoints, &wal)?;
+        make_found_durable(files, &wal_dir, &checkpoints, &wal)?;
     }
     let unwritten_files =
         if checkpoints.is_new() || checkpoint.clean { 0 } else { clear_write_errors(files, &logs) };
@@ -140,8 +140,7 @@ fn recover_from(
         logs.iter().try_for_each(|(id, log)| remote.prepare_log(files, *id, &log.view)).map_err(failure)?;
     }
     // Quiet logs have no directory, and one listing is quicker than asking for each.
-    let dirs =
-        disk.list(files.root()).map_err(|error| RecoveryError::Io { path: files.root().into(), error })?;
+    let dirs = disk.list(files.root()).map_err(RecoveryError::io(files.root()))?;
     let dirs: HashSet<LogId> = dirs.iter().filter_map(|name| parse_dir_name(name)).collect();
     let mut recovered = HashMap::with_capacity(known.live.len());
     for (id, log) in logs {
@@ -156,7 +155,7 @@ fn recover_from(
         recovered.values().flat_map(|view| &view.segments).for_each(|segment| remote.update(segment));
     }
     for path in &wal.superfluous {
-        disk.remove_file(path).map_err(|error| RecoveryError::Io { path: path.clone(), error })?;
+        disk.remove_file(path).map_err(RecoveryError::io(path))?;
     }
     files.sealed.set_list(&checkpoint.sealed);
     Ok(Recovered { logs: recovered, producers, checkpoints, wal, epoch, replayed, unknown, unwritten_files })
@@ -174,19 +173,15 @@ pub fn unknown_logs(
     if let Some(log) = unknown.iter().copied().filter(|id| known.is_free(*id)).min() {
         return Err(RecoveryError::StateOutdated { log });
     }
-    let list = |dir: &Path| files.disk().list(dir);
-    let fail = |path: &Path, error| RecoveryError::Io { path: path.into(), error };
-    let names = match list(files.root()) {
-        // Only a repair finds no directory. A start creates it first.
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        names => names.map_err(|error| fail(files.root(), error))?,
-    };
-    for id in names.iter().filter_map(|name| parse_dir_name(name)).filter(|id| !known.contains(*id)) {
+    // Only a repair finds no directory. A start creates it first.
+    let names = unless_missing(files.disk().list(files.root())).map_err(RecoveryError::io(files.root()))?;
+    for id in names.iter().flatten().filter_map(|name| parse_dir_name(name)).filter(|id| !known.contains(*id))
+    {
         let dir = files.dir(id);
-        match list(&dir) {
+        match files.disk().list(&dir) {
             // A file with such a name is not a log.
             Err(error) if matches!(error.kind(), ErrorKind::NotADirectory | ErrorKind::NotFound) => {}
-            Err(error) => return Err(fail(&dir, error)),
+            Err(error) => return Err(RecoveryError::Io { path: dir, error }),
             Ok(_) if known.is_free(id) => return Err(RecoveryError::LogNotListed { dir }),
             Ok(_) => drop(unknown.insert(id)),
         }
@@ -199,13 +194,11 @@ pub fn unknown_logs(
 /// after newer ones were built on them. At most one record was in flight, perhaps with the header of its
 /// file, so these are rewritten. Segments need nothing: a checkpoint lists only synced ones.
 fn make_found_durable(
-    disk: &Arc<dyn Disk>,
     files: &SegmentFiles,
     wal_dir: &Path,
     checkpoints: &Checkpoints,
     wal: &Scan,
 ) -> Result<(), RecoveryError> {
-    let fail = |path: PathBuf| move |error: io::Error| RecoveryError::Io { path, error };
     if let Some(last) = wal.live.last() {
         let (file, end) = (last.file.as_ref(), wal.last_record.end.max(BLOCK as u64));
         let written = if last.header.is_buffered && !checkpoints.current().clean {
@@ -215,14 +208,14 @@ fn make_found_durable(
         } else {
             rewrite_range(file, 0..BLOCK as u64).and_then(|()| rewrite_range(file, wal.last_record.clone()))
         };
-        written.map_err(fail(path(wal_dir, last.number)))?;
+        written.map_err(RecoveryError::io(&path(wal_dir, last.number)))?;
     }
     for file in &wal.live {
-        file.file.sync().map_err(|error| fail(path(wal_dir, file.number))(error.into()))?;
+        file.file.sync().map_err(io::Error::from).map_err(RecoveryError::io(&path(wal_dir, file.number)))?;
     }
     checkpoints.make_found_durable().map_err(|(path, error)| RecoveryError::Io { path, error })?;
     for dir in [wal_dir, files.root()] {
-        disk.sync_dir(dir).map_err(|error| fail(dir.to_path_buf())(error.into()))?;
+        files.disk().sync_dir(dir).map_err(io::Error::from).map_err(RecoveryError::io(dir))?;
     }
     Ok(())
 }
@@ -278,20 +271,14 @@ pub fn replay(
         if known.deleting.contains(&id) {
             return Ok(());
         }
+        let damaged =
+            |what| WalError::Damaged { path: path(wal_dir, event.file.number), at: event.record_at, what };
         if !known.live.contains(&id) {
-            return Err(WalError::Damaged {
-                path: path(wal_dir, event.file.number),
-                at: event.record_at,
-                what: format!("it refers to log {id}, which the state database does not list"),
-            });
+            return Err(damaged(format!("it refers to log {id}, which the state database does not list")));
         }
         let log = logs.entry(id).or_insert_with(RecoveringLog::empty);
         entries += 1;
-        log.replay(&event, &mut producers, now).map_err(|what| WalError::Damaged {
-            path: path(wal_dir, event.file.number),
-            at: event.record_at,
-            what: format!("log {id}: {what}"),
-        })
+        log.replay(&event, &mut producers, now).map_err(|what| damaged(format!("log {id}: {what}")))
     })?;
     for (id, log) in logs.iter_mut() {
         log.end_replay().map_err(|what| WalError::Damaged {

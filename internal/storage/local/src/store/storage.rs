@@ -196,8 +196,7 @@ impl LocalStorage {
         let space = Arc::new(space);
         let open_state = || StateDb::open_with(&path, handler.clone(), space.clone());
         let (state, FoundTopics { topics, next_log, cluster_id }) = if is_first_start {
-            sync_parents_during(dir, open_state)
-                .map_err(|error| RecoveryError::Io { path: dir.into(), error })??
+            sync_parents_during(dir, open_state).map_err(RecoveryError::io(dir))??
         } else {
             open_state()?
         };
@@ -223,16 +222,15 @@ impl LocalStorage {
         );
         state.count_writes_in(disk.pending_writes().clone());
         let environment = Environment { disk: Arc::new(disk.clone()), faults: handler, ..environment };
-        let (catalog, failure) =
-            (Catalog::of(state.clone()), |error| RecoveryError::Io { path: dir.into(), error });
-        if remote.is_none() && catalog.has_remote_files().map_err(failure)? {
+        let catalog = Catalog::of(state.clone());
+        if remote.is_none() && catalog.has_remote_files().map_err(RecoveryError::io(dir))? {
             return Err(LocalStorageError::BucketMissing { dir: dir.into() });
         }
         let Environment { disk: local, clock, .. } = environment.clone();
         let remote = remote.map(|remote| {
             RemoteFiles::open(remote, catalog, (local, dir), &known.live, clock, conditions.clone())
         });
-        let remote = remote.transpose().map_err(failure)?;
+        let remote = remote.transpose().map_err(RecoveryError::io(dir))?;
         let options = Options { producer_expiration: Duration::MAX, ..options.clone() };
         let watched = Some(disk.clone());
         let parts = OuterParts { conditions: conditions.clone(), time, clock_file, remote, watched };

@@ -46,6 +46,7 @@ pub(crate) struct Arena {
     pool: Arc<Pool>,
 }
 
+#[derive(Default)]
 struct Pool {
     /// Unused blocks. Their pages are resident.
     free: Mutex<Vec<AlignedBuffer>>,
@@ -73,21 +74,7 @@ struct Pool {
 impl Arena {
     /// Creates an arena that makes callers wait once `limit` bytes are in use.
     pub(crate) fn new(limit: usize) -> Self {
-        Self {
-            pool: Arc::new(Pool {
-                free: Mutex::new(Vec::new()),
-                held: AtomicUsize::new(0),
-                wanted: AtomicUsize::new(0),
-                turn: sync::Mutex::new(()),
-                passed: AtomicUsize::new(0),
-                on_waiting: OnceLock::new(),
-                writers: AtomicUsize::new(0),
-                limit,
-                lent: AtomicUsize::new(0),
-                loans: AtomicUsize::new(0),
-                returned: Notify::new(),
-            }),
-        }
+        Self { pool: Arc::new(Pool { limit, ..Pool::default() }) }
     }
 
     /// Bytes in use: being filled, written, read, or waiting for their segment. Includes what the first

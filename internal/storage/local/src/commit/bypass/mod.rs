@@ -72,18 +72,17 @@ impl Bypass {
         arena: Arena,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let (held, paused_until) = (HashMap::new(), Duration::ZERO);
         Self {
             run_bytes_min: run_bytes_min.unwrap_or(LONG_RUN_BYTES),
             threads,
             arena,
             clock,
-            held,
+            held: HashMap::new(),
             waiting: VecDeque::new(),
             refused: Vec::new(),
             spare: None,
             is_behind: false,
-            paused_until,
+            paused_until: Duration::ZERO,
         }
     }
 

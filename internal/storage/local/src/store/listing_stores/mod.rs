@@ -59,13 +59,8 @@ impl ListingStores {
             (ListWriter::new(disk.clone(), dir.into(), state.clone(), space, conditions), faults.clone());
         // If the thread ends, its queue drops the waiting additions, which answers them.
         let thread = faults.spawn("topic-list", move || writer.run(loaded, &queue, &reporter), || {});
-        Ok(Self {
-            state,
-            disk,
-            dir: dir.into(),
-            jobs,
-            thread: Mutex::new(Some(thread.map_err(|error| unusable(dir, error))?)),
-        })
+        let thread = thread.map_err(|error| unusable(dir, error))?;
+        Ok(Self { state, disk, dir: dir.into(), jobs, thread: Mutex::new(Some(thread)) })
     }
 
     /// Returns a function that makes the writer compare the list with the database. It does not wait.
