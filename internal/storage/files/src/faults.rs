@@ -5,7 +5,7 @@
 
 use std::{
     any::Any,
-    fmt, io,
+    io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, OnceLock},
     thread::{self, JoinHandle},
@@ -81,12 +81,6 @@ pub fn panicked(panic: &(dyn Any + Send)) -> io::Error {
 pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
-}
-
-impl fmt::Debug for Faults {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Faults").field("first", &self.first.get()).finish_non_exhaustive()
-    }
 }
 
 /// The store is stopping. This passes through `DiskFile` inside an [`io::Error`], so test for it before you reword an error.

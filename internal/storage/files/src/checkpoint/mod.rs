@@ -32,7 +32,7 @@ pub use self::{
     transactions::LogTransactions,
 };
 use crate::{
-    disk::{UncachedFile, is_full, read_file, rewrite_range},
+    disk::{UncachedFile, create_anew, is_full, read_file, rewrite_range},
     watermark::{CHECKPOINT_MARK, Watermark, unless_full},
 };
 
@@ -240,13 +240,7 @@ impl Checkpoints {
         let number = self.next_number;
         let path = path(&self.dir, number);
         let unfinished = path.with_extension("tmp");
-        let file = match self.disk.open(&unfinished, Access::CreateNew, FileKind::Cached) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                self.disk.remove_file(&unfinished)?;
-                self.disk.open(&unfinished, Access::CreateNew, FileKind::Cached)?
-            }
-            other => other?,
-        };
+        let file = create_anew(self.disk.as_ref(), &unfinished)?;
         let written = file.write_all_at(&[IoSlice::new(bytes)], 0).and_then(|()| Ok(file.sync()?));
         if let Err(error) = written.and_then(|()| self.disk.rename(&unfinished, &path)) {
             // Frees the space for other writes. If this fails, the next attempt removes the file.

@@ -14,6 +14,7 @@ mod uncached_file;
 use std::{
     io::{self, ErrorKind, IoSlice},
     path::Path,
+    sync::Arc,
 };
 
 use ottla_lean::resize_zeroed;
@@ -60,10 +61,7 @@ pub fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 /// Durably replaces a file in one step, through `NAME.new`.
 pub fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let new = dir.join(name).with_added_extension("new");
-    match disk.remove_file(&new) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        removed => removed?,
-    }
+    unless_missing(disk.remove_file(&new))?;
     let file = disk.open(&new, Access::CreateNew, FileKind::Cached)?;
     // The remains of a failed write must not hold space on a full disk.
     file.write_all_at(&[IoSlice::new(text.as_bytes())], 0).inspect_err(|_| drop(disk.remove_file(&new)))?;
@@ -87,5 +85,16 @@ pub fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
         if read < step {
             return Ok(bytes);
         }
+    }
+}
+
+/// Creates an empty file in the place of any that an interrupted attempt has left.
+pub fn create_anew(disk: &dyn Disk, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+    let create = || disk.open(path, Access::CreateNew, FileKind::Cached);
+    match create() {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            disk.remove_file(path).and_then(|()| create())
+        }
+        created => created,
     }
 }

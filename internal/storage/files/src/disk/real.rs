@@ -13,10 +13,7 @@ use std::{
         unix::fs::{FileExt, OpenOptionsExt},
     },
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -36,7 +33,7 @@ use crate::file_names::RESERVE_FILE;
 #[derive(Debug)]
 pub struct RealDisk {
     /// Whether durable files bypass the page cache.
-    direct: AtomicBool,
+    direct: bool,
     /// The path that [`Disk::sync_fs`] was last called for, with its open descriptor. The system reports to a
     /// descriptor only the errors since it was opened. So this one stays open, and misses none.
     synced: Mutex<Option<(PathBuf, Arc<File>)>>,
@@ -45,7 +42,7 @@ pub struct RealDisk {
 impl RealDisk {
     /// Creates a disk. If `direct` is set, durable files bypass the page cache.
     pub fn new(direct: bool) -> Self {
-        Self { direct: AtomicBool::new(direct), synced: Mutex::default() }
+        Self { direct, synced: Mutex::default() }
     }
 
     /// Creates a disk that suits the file system of `dir`. Writes an aligned block past the page cache and
@@ -55,14 +52,12 @@ impl RealDisk {
     /// If neither way works, as on a read-only file system, or on a full one that holds no data directory
     /// yet.
     pub fn probe(dir: &Path) -> io::Result<Self> {
-        let disk = Self::new(true);
+        let mut disk = Self::new(true);
         if disk.try_durable(dir).is_err() {
-            disk.direct.store(false, Ordering::Relaxed);
+            disk.direct = false;
             match disk.try_durable(dir) {
                 // A broker that ran here before has a reserve, so it can start on a full disk.
-                Err(error) if is_full(&error) => {
-                    disk.direct.store(reads_directly(dir).ok_or(error)?, Ordering::Relaxed);
-                }
+                Err(error) if is_full(&error) => disk.direct = reads_directly(dir).ok_or(error)?,
                 tried => tried?,
             }
         }
@@ -77,7 +72,7 @@ impl RealDisk {
 
     /// Whether durable writes bypass the page cache.
     pub fn is_direct(&self) -> bool {
-        self.direct.load(Ordering::Relaxed) && system().direct_flag().is_some()
+        self.direct && system().direct_flag().is_some()
     }
 
     /// Whether the inodes are used up where a data directory is, or where it would be created.
@@ -297,7 +292,7 @@ const MAX_BUFFERS: usize = 1024;
 fn write_all_at(file: &File, bufs: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
     for chunk in bufs.chunks(MAX_BUFFERS) {
         let total: usize = chunk.iter().map(|buf| buf.len()).sum();
-        let mut done = retry(|| Ok(rustix::io::pwritev(file, chunk, at)?))?;
+        let mut done = rustix::io::retry_on_intr(|| rustix::io::pwritev(file, chunk, at))?;
         // After a short write, which is rare, write the rest buffer by buffer.
         let mut skipped = 0;
         for buf in chunk {
@@ -311,15 +306,6 @@ fn write_all_at(file: &File, bufs: &[IoSlice<'_>], mut at: u64) -> io::Result<()
         at += total as u64;
     }
     Ok(())
-}
-
-fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    loop {
-        match call() {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            other => return other,
-        }
-    }
 }
 
 #[cfg(test)]

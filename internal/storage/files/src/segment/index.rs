@@ -23,10 +23,7 @@ pub(super) const PAGE_ENTRIES: usize = 512;
 pub(crate) fn offset_entry(base: Offset, last_offset: Offset, position: u64) -> Option<[u8; OFFSET_ENTRY]> {
     let relative = u32::try_from(last_offset.0.checked_sub(base.0)?).ok()?;
     let position = u32::try_from(position).ok()?;
-    let mut entry = [0; OFFSET_ENTRY];
-    entry[..4].copy_from_slice(&relative.to_be_bytes());
-    entry[4..].copy_from_slice(&position.to_be_bytes());
-    Some(entry)
+    Some((u64::from(relative) << 32 | u64::from(position)).to_be_bytes())
 }
 
 /// Encodes a `.timeindex` entry.

@@ -45,10 +45,7 @@ impl<'a, const N: usize> Entries<'a, N> {
             self.at += (self.window.len() * N) as u64;
         }
         let entry = self.window.get(self.used).copied();
-        self.used += 1;
-        if entry.is_none() {
-            self.used = self.window.len();
-        }
+        self.used += usize::from(entry.is_some());
         Ok(entry)
     }
 

@@ -8,6 +8,7 @@ use std::{
 use ottla_storage::DiskFile;
 
 use super::format::FileHeader;
+use crate::sealed::SealedFile;
 
 /// The default length of a WAL file in bytes. A record that does not fit gets a file of its own.
 pub const FILE_LEN: u64 = 8 << 20;
@@ -53,4 +54,18 @@ pub fn kept_number(name: &Path) -> Option<u64> {
 /// The path of the mark that keeps a WAL file.
 pub fn keep_mark(wal_file: &Path) -> PathBuf {
     wal_file.with_extension(EXTENSION)
+}
+
+impl WalFile {
+    /// An open sealed file. Of its header, only the sequence and the length are set.
+    pub fn sealed(
+        file: Arc<dyn DiskFile>,
+        SealedFile { sequence, number, len, .. }: SealedFile,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            file,
+            header: FileHeader { sequence, file_len: len, ..FileHeader::default() },
+            number,
+        })
+    }
 }

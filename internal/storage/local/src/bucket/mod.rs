@@ -20,7 +20,6 @@ mod outages;
 
 use std::{
     collections::HashSet,
-    fmt,
     fs::File,
     io,
     ops::Range,
@@ -198,12 +197,6 @@ impl RemoteFiles {
             }
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for RemoteFiles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RemoteFiles").finish_non_exhaustive()
     }
 }
 

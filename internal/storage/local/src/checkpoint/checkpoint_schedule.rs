@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::wal::Pressure;
 
 /// When the next checkpoint is due, and which WAL files it must free.
+#[derive(Default)]
 pub(crate) struct CheckpointSchedule {
     /// The shortest time between two checkpoints, unless the ring cannot grow.
     interval: Duration,
@@ -22,14 +23,7 @@ pub(crate) struct CheckpointSchedule {
 impl CheckpointSchedule {
     /// Creates a schedule without a checkpoint.
     pub(crate) fn new(interval: Duration, wal_file_bytes: u64) -> Self {
-        Self {
-            interval,
-            wal_file_bytes,
-            target: None,
-            last: Duration::ZERO,
-            earliest: interval,
-            found_full: None,
-        }
+        Self { interval, wal_file_bytes, earliest: interval, ..Self::default() }
     }
 
     /// Requests a checkpoint if the ring needs one, or if `releases_logs` is set.

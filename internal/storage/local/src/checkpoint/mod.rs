@@ -74,7 +74,7 @@ pub(crate) struct Keeper {
     /// Set when the keeper must write the last checkpoint and end.
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) schedule: CheckpointSchedule,
-    pub(crate) checkpoint_writer: CheckpointWriter,
+    pub(crate) writer: CheckpointWriter,
     pub(crate) retention_schedule: RetentionSchedule,
     pub(crate) deleted_logs: DeletedLogs,
     pub(crate) backup_hold: BackupHold,
@@ -120,7 +120,7 @@ impl Keeper {
     fn finish(&mut self) -> io::Result<()> {
         self.durable_end.save(self.clock.monotonic(), true)?;
         self.clock_file.as_mut().map_or(Ok(()), ClockFile::store)?;
-        self.checkpoint_writer.write_last(self.first_needed())
+        self.writer.write_last(self.first_needed())
     }
 
     fn tick(&mut self) -> io::Result<()> {
@@ -154,7 +154,7 @@ impl Keeper {
         self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
         self.schedule.limit_bypassed(self.queues.checkpoint.bypassed_bytes(), &pressure, now);
         let first_needed = self.first_needed();
-        if first_needed > self.checkpoint_writer.checkpoints.current().replay_from {
+        if first_needed > self.writer.checkpoints.current().replay_from {
             self.schedule.request_if_due(first_needed, now);
         }
         if self.queues.checkpoint.take_wanted() {
@@ -166,7 +166,7 @@ impl Keeper {
         let request = self.queues.checkpoint.request.lock().take();
         if let Some(request) = request {
             self.checkpoint(request.sequence.max(self.first_needed()), now)?;
-            (request.then)(&self.checkpoint_writer.checkpoints);
+            (request.then)(&self.writer.checkpoints);
         }
         self.release_sealed_files(&pressure, now)?;
         if self.seals_all {
@@ -204,7 +204,7 @@ impl Keeper {
         let sealing = self.files.sealed.sealing.lock();
         self.queues
             .removals
-            .remove_sealed(self.files.sealed.release(&self.checkpoint_writer.checkpoints.current().sealed));
+            .remove_sealed(self.files.sealed.release(&self.writer.checkpoints.current().sealed));
         drop(sealing);
         if self.files.sealed.space.is_urgent() {
             self.queues.removals.hurry();
@@ -234,7 +234,7 @@ impl Keeper {
             self.schedule.request(active);
         }
         if self.scrub.is_checkpoint_due.swap(false, Ordering::AcqRel)
-            && let Err(cause) = self.checkpoint_writer.checkpoints.verify()
+            && let Err(cause) = self.writer.checkpoints.verify()
         {
             self.conditions.raise(&DISK_UNRELIABLE, Case::new("checkpoint", &cause));
             self.schedule.request(first_needed);
@@ -245,12 +245,8 @@ impl Keeper {
     /// the very first file: a quiet broker has all its records there, and a start would not notice the file's loss.
     fn first_needed(&self) -> u64 {
         let after_sealed = self.files.sealed.list().last().map_or(0, |last| last.sequence + 1);
-        self.checkpoint_writer
-            .checkpoints
-            .current()
-            .replay_from
-            .max(self.ring.pressure().active.min(1))
-            .max(after_sealed)
+        let replay_from = self.writer.checkpoints.current().replay_from;
+        replay_from.max(self.ring.pressure().active.min(1)).max(after_sealed)
     }
 
     /// Writes a checkpoint, and frees the WAL files before the one with this sequence. Everything in them
@@ -271,8 +267,8 @@ impl Keeper {
                 Ok(())
             });
             let written = catch_unwind(AssertUnwindSafe(|| {
-                self.checkpoint_writer.seal_before(sequence, permission)?;
-                self.checkpoint_writer.write(sequence, false, &backlog)
+                self.writer.seal_before(sequence, permission)?;
+                self.writer.write(sequence, false, &backlog)
             }));
             is_done.store(true, Ordering::Release);
             ring.wake();
@@ -292,7 +288,7 @@ impl Keeper {
         self.ring.free_before(sequence);
         self.remove_released_files();
         self.deleted_logs.release(sequence);
-        self.schedule.complete(sequence, self.clock.monotonic(), self.checkpoint_writer.changed_logs);
+        self.schedule.complete(sequence, self.clock.monotonic(), self.writer.changed_logs);
         Ok(())
     }
 }
@@ -350,7 +346,7 @@ mod tests {
             faults: Faults::new(Arc::new(|_| {})),
             stop: Arc::default(),
             schedule: CheckpointSchedule::new(checkpoints, FILE_LEN),
-            checkpoint_writer: CheckpointWriter {
+            writer: CheckpointWriter {
                 checkpoints: Checkpoints::load(disk, root.join("checkpoint")).unwrap(),
                 files: files.clone(),
 

@@ -24,7 +24,6 @@ use crate::{
 const OWN_PARCEL_BYTES: usize = 128 << 10;
 
 /// An append that waits for its commit.
-#[derive(Debug)]
 pub(crate) struct Append {
     /// Number of the appender that made it.
     pub(crate) appender: usize,
@@ -40,7 +39,6 @@ pub(crate) struct Append {
 }
 
 /// A piece of arena memory, and the batches in it.
-#[derive(Debug)]
 pub(crate) struct Parcel {
     /// Only the used part, rounded up to whole blocks.
     pub(crate) piece: Piece,
@@ -99,7 +97,7 @@ impl Append {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct IntakeBuffer {
     /// The waiting batches that are not announced yet.
     group: Arrivals,
@@ -134,7 +132,6 @@ impl IntakeBuffer {
 }
 
 /// One network thread's intake.
-#[derive(Debug)]
 pub(crate) struct Intake {
     pub(super) number: usize,
     buffer: Mutex<IntakeBuffer>,

@@ -1,11 +1,8 @@
 //! The appender of a thread. It leaves batches in its intake, and wakes the WAL thread.
 
-use std::{
-    fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use async_trait::async_trait;
@@ -140,11 +137,5 @@ impl Appender for LocalAppender {
         let task =
             WakeTask { intake: self.intake.clone(), inbox: self.inbox.clone(), signals: self.task.clone() };
         Some(Box::pin(task.run()))
-    }
-}
-
-impl fmt::Debug for LocalAppender {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalAppender").field("number", &self.number()).finish_non_exhaustive()
     }
 }

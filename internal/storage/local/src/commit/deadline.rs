@@ -3,7 +3,6 @@
 //! The copier keeps moving it forward. So the refusal also begins if the copier hangs, or if the whole broker was frozen.
 
 use std::{
-    fmt,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -29,11 +28,5 @@ impl WriteDeadline {
     pub(super) fn has_passed(&self) -> bool {
         let deadline = || Duration::from_millis(self.monotonic_ms.load(Ordering::Relaxed));
         self.clock.get().is_some_and(|clock| clock.monotonic() >= deadline())
-    }
-}
-
-impl fmt::Debug for WriteDeadline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WriteDeadline").field("monotonic_ms", &self.monotonic_ms).finish_non_exhaustive()
     }
 }

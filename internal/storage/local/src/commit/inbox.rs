@@ -21,7 +21,6 @@ use super::{
 use crate::{log::LocalLog, wal::Doorbell};
 
 /// Requests to the WAL thread, other than appends.
-#[derive(Debug)]
 pub(crate) enum Control {
     /// Make a later log start durable, then publish it.
     LogStart { log: Arc<LocalLog>, offset: Offset, done: oneshot::Sender<Result<(), AppendError>> },
@@ -41,7 +40,7 @@ pub(crate) enum Control {
     Stop,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Controls {
     waiting: Vec<Control>,
     /// Whether the WAL thread has ended. Later requests are dropped.
@@ -51,7 +50,7 @@ struct Controls {
 }
 
 /// The inbox of the WAL thread.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct WalInbox {
     intakes: Mutex<Arc<[Arc<Intake>]>>,
     controls: Mutex<Controls>,

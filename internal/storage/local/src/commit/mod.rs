@@ -23,6 +23,6 @@ pub(crate) use self::{
     inbox::{Control, WalInbox},
     sequencer::{SLICE, Sequencer},
     spacing::Spacing,
-    thread::run,
+    thread::run_wal_thread,
     writer::WalWriter,
 };

@@ -4,7 +4,7 @@
 
 use std::{io, mem, time::Duration};
 
-use ottla_storage::{AppendError, Log};
+use ottla_storage::{AppendError, Clock, Log};
 
 use super::{
     deliveries::{deliver, deliveries_for, notify_watchers},
@@ -15,7 +15,7 @@ use super::{
 use crate::wal::NoSpace;
 
 /// Runs until it is told to stop, or until a write fails.
-pub(crate) fn run(mut writer: WalWriter) {
+pub(crate) fn run_wal_thread(mut writer: WalWriter) {
     let (inbox, mut log_starts) = (writer.inbox.clone(), Vec::new());
     let why = match work(&mut writer, &mut log_starts) {
         Ok(()) => AppendError::Failed("the store was shut down".into()),
@@ -64,7 +64,7 @@ fn has_changes(writer: &WalWriter, log_starts: &[NewLogStart]) -> bool {
 fn pause(writer: &WalWriter) {
     if writer.active.as_ref().is_some_and(|active| !active.is_buffered())
         && writer.bypass.is_idle()
-        && let Some(pause) = writer.spacing.pause(writer.clock.monotonic())
+        && let Some(pause) = writer.spacing.pause(writer.time.monotonic())
     {
         writer.inbox.pause(pause);
     }

@@ -49,7 +49,6 @@ pub(crate) struct WalWriter {
     /// The buffer for the first blocks of a record.
     pub(crate) head: Piece,
     pub(crate) gate: Arc<Gate>,
-    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: Arc<TimeJudge>,
     pub(crate) queues: Arc<WorkQueues>,
     pub(crate) faults: Faults,
@@ -123,7 +122,7 @@ impl WalWriter {
 
     /// Orders these changes, writes their record, which must fit, and answers them. After `Err`, the store must stop.
     pub(super) fn commit(&mut self, parcels: Vec<Parcel>, log_starts: Vec<NewLogStart>) -> io::Result<()> {
-        let (now, intakes) = (self.clock.wall(), self.inbox.intakes());
+        let (now, intakes) = (self.time.wall(), self.inbox.intakes());
         let Some(mut commit) = Commit::new(&mut self.sequencer, now, intakes, parcels, log_starts) else {
             return Ok(());
         };
@@ -131,14 +130,14 @@ impl WalWriter {
         let (file, must_sync) = (active.file.clone(), commit.must_sync());
         let record = commit.encode(&file.header, self.next_lsn, &mut self.head);
         let running = self.gate.begin_commit(record.iter().map(|part| part.len()).sum());
-        let began = self.clock.monotonic();
+        let began = self.time.monotonic();
         let written =
             active.append(&record).and_then(|at| if must_sync { active.sync().map(|()| at) } else { Ok(at) });
         drop(running);
         match written {
             Ok(at) => {
                 self.note_written(&commit, began);
-                commit.publish(&file, at, &self.queues, self.clock.wall());
+                commit.publish(&file, at, &self.queues, self.time.wall());
                 self.raise_watermark(began)
             }
             Err(error) if is_full(&error) => {
@@ -156,7 +155,7 @@ impl WalWriter {
     fn note_written(&mut self, commit: &Commit, began: Duration) {
         self.next_lsn += 1;
         self.spacing.written(began, *self.inbox.arrivals.lock());
-        self.metrics.lock().wal_commits.record(self.clock.monotonic() - began);
+        self.metrics.lock().wal_commits.record(self.time.monotonic() - began);
         self.bypass.committed();
         let forgotten = self.sequencer.committed(commit.batches());
         if forgotten > 0 {
@@ -175,7 +174,7 @@ impl WalWriter {
 
     pub(super) fn sync(&mut self) -> io::Result<()> {
         self.active.as_mut().map_or(Ok(()), ActiveFile::sync)?;
-        self.raise_watermark(self.clock.monotonic())
+        self.raise_watermark(self.time.monotonic())
     }
 
     fn raise_watermark(&self, now: Duration) -> io::Result<()> {

@@ -120,10 +120,9 @@ impl Flusher {
     }
 
     fn trim_padded(&self, all: bool) {
-        self.writers
-            .iter()
-            .take(1)
-            .for_each(|writer| writer.trim_padded(all, &|| backlog(&self.arena, &self.ring, 0)));
+        if let Some(writer) = self.writers.first() {
+            writer.trim_padded(all, &|| backlog(&self.arena, &self.ring, 0));
+        }
     }
 
     /// Waits for work. Returns the sequence before which the WAL files must become free, and the new bytes. `None` when the flusher must stop.
@@ -290,6 +289,9 @@ fn flush_in_parallel(writers: &mut [RunWriter], due: Vec<Due>) -> io::Result<()>
         shares[writer_of(&log, writers.len())].push((log, keep));
     }
     let mut work: Vec<_> = writers.iter_mut().zip(shares).filter(|(_, share)| !share.is_empty()).collect();
+    let flush = |writer: &mut RunWriter, share: &[Due]| {
+        share.iter().try_for_each(|(log, keep)| writer.flush_log(log, *keep, &|| Backlog::URGENT))
+    };
     let Some((writer, share)) = work.pop() else { return Ok(()) };
     thread::scope(|scope| {
         let others: Vec<_> = work
@@ -297,10 +299,10 @@ fn flush_in_parallel(writers: &mut [RunWriter], due: Vec<Due>) -> io::Result<()>
             .map(|(writer, share)| {
                 thread::Builder::new()
                     .name("flusher".into())
-                    .spawn_scoped(scope, move || writer.flush_logs(&share))
+                    .spawn_scoped(scope, move || flush(writer, &share))
             })
             .collect();
-        let mut errors: Vec<io::Error> = writer.flush_logs(&share).err().into_iter().collect();
+        let mut errors: Vec<io::Error> = flush(writer, &share).err().into_iter().collect();
         for other in others {
             let done =
                 other.and_then(|thread| thread.join().unwrap_or_else(|panic| Err(panicked(panic.as_ref()))));

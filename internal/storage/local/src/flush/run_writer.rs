@@ -50,11 +50,6 @@ impl RunWriter {
         LogSettings { segment_bytes: self.queues.retention.segment_bytes(log, &settings), ..settings }
     }
 
-    /// Calls [`flush_log`](Self::flush_log) for each log, without waiting at the gate.
-    pub(crate) fn flush_logs(&mut self, due: &[(Arc<LocalLog>, usize)]) -> io::Result<()> {
-        due.iter().try_for_each(|(log, keep)| self.flush_log(log, *keep, &|| Backlog::URGENT))
-    }
-
     /// Flushes a log until fewer than `keep` bytes wait. If `keep` is 0, it flushes all that wait now.
     /// It ends early at a batch that cannot be read, and the log is then postponed.
     pub(crate) fn flush_log(

@@ -240,11 +240,8 @@ impl Sorter {
             known.filter_map(|log| log.view(|view| view.is_postponed().then_some((log, view.unsorted)))),
         );
         let unsorted = Vec::from_iter(postponed.iter().filter_map(|(_, unsorted)| *unsorted));
-        let mut window = Window::new(
-            &self.files.sealed.list(),
-            &unsorted,
-            WINDOW_FILES.min(self.policy.window_files_max(&self.load)),
-        );
+        let files_max = WINDOW_FILES.min(self.policy.window_files_max(&self.load));
+        let mut window = Window::new(&self.files.sealed.list(), &unsorted, files_max);
         let may_flush_tails = self.may_flush_tails();
         for (log, unsorted) in postponed {
             match unsorted {

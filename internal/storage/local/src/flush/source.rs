@@ -63,7 +63,7 @@ impl RunSource<'_> {
     }
 
     fn read_tail(&self) -> Vec<BatchToFlush> {
-        let run = self.log.view(|view| view.run(self.max_bytes, self.max_batches));
+        let run = self.log.view(|view| view.run_from(0, self.max_bytes, self.max_batches));
         let Some((base, number)) = run.first().map(|it| (it.base, it.wal.number)) else { return Vec::new() };
         self.read_entries(run).unwrap_or_else(|error| {
             // Only a sealed file can be kept, so no batch of the ring counts as lost.

@@ -14,7 +14,10 @@ use std::{
 
 use ottla_records::{LogId, Offset};
 use ottla_storage::{BLOCK, DiskFile, Log, LogSettings};
-use ottla_storage_files::segment::{ActiveSegment, Part};
+use ottla_storage_files::{
+    disk::unless_missing,
+    segment::{ActiveSegment, Part},
+};
 
 use super::{
     direct::DirectWriter,
@@ -154,13 +157,9 @@ impl SegmentWriter {
         while self.unwritten_bytes > bytes_max {
             let Some((log, base, at, len)) = self.unwritten.pop_front() else { break };
             self.unwritten_bytes -= len;
-            match self.files.get(log, base, Part::Log) {
-                // The segment was removed meanwhile.
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                file => {
-                    let file = file?;
-                    self.files.writeback().run(log, || file.wait_writeback(at, len))?;
-                }
+            // The segment may have been removed meanwhile.
+            if let Some(file) = unless_missing(self.files.get(log, base, Part::Log))? {
+                self.files.writeback().run(log, || file.wait_writeback(at, len))?;
             }
         }
         Ok(())

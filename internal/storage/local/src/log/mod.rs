@@ -209,13 +209,10 @@ impl Log for LocalLog {
     }
 
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
-        let (readers, log) = (self.readers.clone(), self);
-        Box::pin(async move {
-            let copied = |read: &Read| {
-                read.pieces.iter().filter(|it| matches!(it, ReadPiece::Memory(_))).map(ReadPiece::len).sum()
-            };
-            readers.copy_on_reader_thread(move |readers| readers.read_blocking(&log, request), copied).await
-        })
+        let copied = |read: &Read| {
+            read.pieces.iter().filter(|it| matches!(it, ReadPiece::Memory(_))).map(ReadPiece::len).sum()
+        };
+        self.copy_on_reader_thread(move |readers, log| readers.read_blocking(log, request), copied)
     }
 
     fn prepare_read(&self, request: ReadRequest) {
@@ -228,12 +225,7 @@ impl Log for LocalLog {
         skip: u64,
         len: usize,
     ) -> BoxFuture<Result<Bytes, ReadError>> {
-        let (readers, log) = (self.readers.clone(), self);
-        Box::pin(async move {
-            readers
-                .on_reader_thread(move |readers| readers.read_again_blocking(&log, origin.clone(), skip, len))
-                .await
-        })
+        self.on_reader_thread(move |readers, log| readers.read_again_blocking(log, origin.clone(), skip, len))
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
@@ -241,15 +233,11 @@ impl Log for LocalLog {
     }
 
     fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
-        let (readers, log) = (self.readers.clone(), self);
-        Box::pin(
-            async move { readers.on_reader_thread(move |readers| readers.find_by_time(&log, wanted)).await },
-        )
+        self.on_reader_thread(move |readers, log| readers.find_by_time(log, wanted))
     }
 
     fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>> {
-        let (readers, log) = (self.readers.clone(), self);
-        Box::pin(async move { readers.on_reader_thread(move |readers| readers.segments(&log)).await })
+        self.on_reader_thread(move |readers, log| readers.segments(log))
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
@@ -261,13 +249,10 @@ impl Log for LocalLog {
         mut search: AbortedSearch,
     ) -> BoxFuture<Result<AbortedSearch, ReadError>> {
         let indexes = self.view(|view| view.search_aborted(&mut search));
-        let rest = (!indexes.is_empty()).then(|| (self.readers.clone(), self));
-        Box::pin(async move {
-            let Some((readers, log)) = rest else { return Ok(search) };
-            readers
-                .on_reader_thread(move |readers| readers.find_aborted(&log, &indexes, search.clone()))
-                .await
-        })
+        if indexes.is_empty() {
+            return Box::pin(async { Ok(search) });
+        }
+        self.on_reader_thread(move |readers, log| readers.find_aborted(log, &indexes, search.clone()))
     }
 
     fn is_deleted(&self) -> bool {

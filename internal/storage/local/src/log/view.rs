@@ -42,17 +42,8 @@ impl TailEntry {
     /// Its entry for a directory.
     pub(crate) fn to_sealed(&self, log: LogId) -> SealedBatch {
         let &Self { base, next, epoch, max_timestamp, at, len, crc, .. } = self;
-        SealedBatch {
-            log,
-            base,
-            next,
-            epoch,
-            max_timestamp,
-            file: self.wal.header.sequence,
-            at: at as u32,
-            len,
-            crc,
-        }
+        let file = self.wal.header.sequence;
+        SealedBatch { log, base, next, epoch, max_timestamp, file, at: at as u32, len, crc }
     }
 
     /// An entry of a directory with its open file. `None` if it cannot lie in that file.
@@ -196,12 +187,12 @@ impl LogView {
         after.checked_sub(1).map(Location::Segment)
     }
 
-    /// The first batches of the tail: at most `max_bytes` in total, but at least one batch.
-    pub(crate) fn run(&self, max_bytes: usize, max_entries: usize) -> Vec<TailEntry> {
-        self.run_from(0, max_bytes, max_entries)
+    /// The segment that holds an offset, if it is in one.
+    pub(crate) fn segment_with(&self, offset: Offset) -> Option<&Arc<Segment>> {
+        if let Location::Segment(at) = self.location(offset)? { self.segments.get(at) } else { None }
     }
 
-    /// Like [`run`](Self::run), starting at index `first`.
+    /// The batches of the tail from index `first` on: at most `max_bytes` in total, but at least one batch.
     pub(crate) fn run_from(&self, first: usize, max_bytes: usize, max_entries: usize) -> Vec<TailEntry> {
         let mut bytes = 0;
         let fits = |entry: &&TailEntry| {

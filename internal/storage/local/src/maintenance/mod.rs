@@ -12,5 +12,5 @@ pub(crate) use self::{
     freeing::Freeing,
     remover::Remover,
     retention::{DiskLimit, Eviction, Retention},
-    scrub::{OtherFiles, ScrubState, Scrubber},
+    scrub::{OtherFiles, Rounds, ScrubState, Scrubber},
 };

@@ -7,9 +7,16 @@ use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use ottla_storage::{DiskFile, Log};
 use ottla_storage_files::{disk::is_full, faults::Faults};
+use parking_lot::MutexGuard;
 
 use super::freeing::Freeing;
-use crate::{log::Logs, schedule::Backlog, segment::SegmentFiles, wal::Ring, work_queues::Removals};
+use crate::{
+    log::Logs,
+    schedule::Backlog,
+    segment::SegmentFiles,
+    wal::Ring,
+    work_queues::{Removals, RemovalsState},
+};
 
 /// With this many bytes left to free, space is more urgent than disk time.
 const URGENT_BYTES: u64 = 2 << 30;
@@ -101,6 +108,14 @@ impl Remover {
         !stop
     }
 
+    /// Records that queued files of this length are now being freed.
+    fn dequeued(&self, bytes: u64) -> MutexGuard<'_, RemovalsState> {
+        let mut state = self.removals.state.lock();
+        state.queued_bytes -= bytes;
+        state.unfreed_bytes = self.freeing.bytes();
+        state
+    }
+
     fn pause(&self) {
         let mut state = self.removals.state.lock();
         if !state.stop {
@@ -114,17 +129,12 @@ impl Remover {
         let files = std::mem::take(&mut self.removals.state.lock().files);
         for (file, len) in files {
             self.add(file);
-            let mut state = self.removals.state.lock();
-            state.queued_bytes -= len;
-            state.unfreed_bytes = self.freeing.bytes();
+            drop(self.dequeued(len));
         }
         loop {
             let Some((segment, bytes)) = self.removals.state.lock().segments.front().cloned() else { break };
             self.files.clone().remove(segment.log(), segment.base(), &mut |file| self.add(file))?;
-            let mut state = self.removals.state.lock();
-            state.segments.pop_front();
-            state.queued_bytes -= bytes;
-            state.unfreed_bytes = self.freeing.bytes();
+            self.dequeued(bytes).segments.pop_front();
         }
         let sealed = {
             let state = self.removals.state.lock();
@@ -132,10 +142,7 @@ impl Remover {
         };
         for (name, len) in sealed {
             self.files.sealed.remove(name)?.into_iter().for_each(|file| self.add(file));
-            let mut state = self.removals.state.lock();
-            state.sealed.pop_front();
-            state.queued_bytes -= len;
-            state.unfreed_bytes = self.freeing.bytes();
+            self.dequeued(len).sealed.pop_front();
         }
         let logs: Vec<_> = self.removals.state.lock().logs.iter().take(LOGS_AT_ONCE).cloned().collect();
         if logs.is_empty() {

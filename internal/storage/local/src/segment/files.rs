@@ -12,7 +12,10 @@ use std::{
 use hashlink::LruCache;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind, IoPermission};
-use ottla_storage_files::segment::{Part, file_name, is_temporary, parse_name};
+use ottla_storage_files::{
+    disk::unless_missing,
+    segment::{Part, file_name, is_temporary, parse_name},
+};
 use parking_lot::Mutex;
 
 use super::{Segment, writeback::Writeback};
@@ -168,15 +171,10 @@ impl SegmentFiles {
         segment.retired_file(part).unwrap_or(named)
     }
 
-    /// Like [`of`](Self::of), if the file is already open.
+    /// Like [`of`](Self::of), if the file is already open. Never waits for the disk.
     pub(crate) fn opened_of(&self, segment: &Segment, part: Part) -> Option<Arc<dyn DiskFile>> {
-        let named = self.opened(segment.log(), segment.base(), part);
+        let named = self.open.lock().find(&(segment.log(), segment.base(), part));
         segment.retired_file(part).map_or(named, Result::ok)
-    }
-
-    /// Returns a file if it is already open. Never waits for the disk.
-    fn opened(&self, log: LogId, base: Offset, part: Part) -> Option<Arc<dyn DiskFile>> {
-        self.open.lock().find(&(log, base, part))
     }
 
     /// How many files one thread may use at a time. No cache can close those, so they must be a small part of the limit.
@@ -202,24 +200,19 @@ impl SegmentFiles {
 
     /// Like [`get`](Self::get), but creates the file if it is missing.
     pub fn get_or_create(&self, log: LogId, base: Offset, part: Part) -> io::Result<Arc<dyn DiskFile>> {
-        match self.get(log, base, part) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.create_part(log, base, part)?;
-                self.get(log, base, part)
-            }
-            other => other,
+        if let Some(file) = unless_missing(self.get(log, base, part))? {
+            return Ok(file);
         }
+        self.create_part(log, base, part)?;
+        self.get(log, base, part)
     }
 
     /// Creates the files of a new segment, and the log's directory if needed. Replaces files of the same
     /// names, which a crash or a failed attempt left.
     pub fn create(&self, log: LogId, base: Offset) -> io::Result<()> {
-        match self.create_part(log, base, Part::Log) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.disk.create_dir(&self.dir(log))?;
-                self.create_part(log, base, Part::Log)?;
-            }
-            other => other?,
+        if unless_missing(self.create_part(log, base, Part::Log))?.is_none() {
+            self.disk.create_dir(&self.dir(log))?;
+            self.create_part(log, base, Part::Log)?;
         }
         self.create_part(log, base, Part::Index)?;
         self.create_part(log, base, Part::TimeIndex)
@@ -235,13 +228,9 @@ impl SegmentFiles {
             }
             other => other?,
         };
-        self.keep(log, base, part, file);
-        Ok(())
-    }
-
-    fn keep(&self, log: LogId, base: Offset, part: Part, file: Arc<dyn DiskFile>) {
         let evicted = self.open.lock().keep((log, base, part), file);
         drop(evicted);
+        Ok(())
     }
 
     /// Removes the files of a segment. Some may be missing already. Passes the open ones to `removed`: their
@@ -256,10 +245,7 @@ impl SegmentFiles {
         // If the file cannot be opened, its space is freed now.
         let batches = self.get(log, base, Part::Log);
         for part in Part::ALL {
-            match self.disk.remove_file(&self.path(log, base, part)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                other => other?,
-            }
+            unless_missing(self.disk.remove_file(&self.path(log, base, part)))?;
         }
         let files = self.close(log, base, &Part::ALL);
         drop(batches);
@@ -285,17 +271,11 @@ impl SegmentFiles {
     ) -> io::Result<()> {
         let dir = self.dir(log);
         let doomed = dir.with_extension("deleted");
-        let is_first_attempt = match self.disk.rename(&dir, &doomed) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            done => done.map(|()| true)?,
-        };
+        let is_first_attempt = unless_missing(self.disk.rename(&dir, &doomed))?.is_some();
         // From now on, no thread can open a file of this log.
         self.open.lock().removals += 1;
         self.close_direct(log);
-        let names = match self.disk.list(&doomed) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            names => names?,
-        };
+        let Some(names) = unless_missing(self.disk.list(&doomed))? else { return Ok(()) };
         for name in names {
             if is_temporary(&name) {
                 self.disk.remove_file(&doomed.join(&name))?;
@@ -390,7 +370,7 @@ mod tests {
             thread::yield_now();
         }
         let (found, finds) = mpsc::channel();
-        let finder = thread::spawn(move || found.send(files.opened(LOG, Offset(0), Part::Log)));
+        let finder = thread::spawn(move || found.send(files.open.lock().find(&(LOG, Offset(0), Part::Log))));
         let found = finds.recv_timeout(Duration::from_secs(30));
         disk.release_opens();
         assert!(Arc::ptr_eq(&open, &found.expect("it waited for the disk").unwrap()));
@@ -416,7 +396,7 @@ mod tests {
         removed.clear();
         files.remove_log(LOG, &mut |file| removed.push(file)).unwrap();
         assert!(removed.iter().any(|file| Arc::ptr_eq(&read, file)));
-        assert!(files.opened(LOG, Offset(10), Part::Log).is_none());
+        assert!(files.open.lock().find(&(LOG, Offset(10), Part::Log)).is_none());
         assert_eq!(disk.list(Path::new("/logs")).unwrap(), Vec::<PathBuf>::new());
     }
 }

@@ -86,10 +86,7 @@ pub fn recover_swap(files: &SegmentFiles, log: LogId, names: &[PathBuf]) -> io::
 
 /// The names in a log's directory; none if it is missing.
 pub fn list_log_dir(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
-    match disk.list(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        names => names,
-    }
+    Ok(unless_missing(disk.list(dir))?.unwrap_or_default())
 }
 
 /// The segments that [`recover_swap`] would leave, with the present paths of their files. Changes nothing.
@@ -120,10 +117,9 @@ fn committed_end(disk: &dyn Disk, dir: &Path, base: Offset, names: &[PathBuf]) -
         let file = disk.open(&dir.join(name), Access::Read, FileKind::Cached)?;
         let mut walk = Walk::new(file.as_ref(), file.len()?, Some(base)).with_gaps(true);
         while let Some(found) = walk.next()? {
-            end = if let Found::Batch { header, fault: None, .. } = found {
-                Some(header.next_offset())
-            } else {
-                None
+            end = match found {
+                Found::Batch { header, fault: None, .. } => Some(header.next_offset()),
+                _ => None,
             };
         }
     }

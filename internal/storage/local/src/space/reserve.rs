@@ -29,8 +29,9 @@ use ottla_storage::{
 };
 use ottla_storage_files::{
     causes::{DISK_FULL, NO_INODES},
-    disk::{Purpose, is_full, lacks_inodes, system, write_zeros},
+    disk::{Purpose, create_anew, is_full, lacks_inodes, system, write_zeros},
     file_names::RESERVE_FILE,
+    watermark::unless_full,
 };
 use ottla_storage_state::DiskReserve;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -130,10 +131,7 @@ impl Space {
                 reserve.file = Some(file);
                 // If the file was copied, it may be sparse or lie in one extent. Allocate its blocks again.
                 reserve.cut(0)?;
-                match reserve.grow(len) {
-                    Err(error) if is_full(&error) => {}
-                    grown => grown?,
-                }
+                unless_full(reserve.grow(len))?;
             }
             Err(error) if is_full(&error) => {}
             Err(error) => return Err(error),
@@ -335,25 +333,14 @@ impl Space {
             }
             reserve.grow(missing)
         });
-        match filled {
-            Ok(()) => Ok(true),
-            Err(error) if is_full(&error) => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(unless_full(filled)?.is_some())
     }
 
     /// Tests whether a new file of `len` bytes can be created. Does not rely on the free space that the file
     /// system reports, because quotas and blocks reserved for root make it wrong.
     fn try_space(&self, dir: &Path, len: u64) -> io::Result<()> {
         let path = dir.join(TRIAL_FILE);
-        let trial = match self.disk.open(&path, Access::CreateNew, FileKind::Cached) {
-            // A killed start left the file.
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                self.disk.remove_file(&path)?;
-                self.disk.open(&path, Access::CreateNew, FileKind::Cached)?
-            }
-            opened => opened?,
-        };
+        let trial = create_anew(self.disk.as_ref(), &path)?;
         let allocated = allocate(trial.as_ref(), 0, len);
         let removed = self.disk.remove_file(&path);
         allocated.and(removed)

@@ -26,7 +26,7 @@ use std::{
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, IoPermission, SyncError};
 use ottla_storage_files::{
-    disk::{PendingWrites, Purpose, is_full},
+    disk::{PendingWrites, Purpose, is_full, unless_missing},
     file_names::STATE_FILE,
 };
 use ottla_storage_state::DiskReserve;
@@ -170,10 +170,7 @@ impl fmt::Debug for Watch {
 
 /// `None` if there is no such file. Other errors, such as a missing permission, do not show that it has moved.
 fn file_id(path: &Path) -> io::Result<Option<FileId>> {
-    match fs::metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        about => about.map(|about| Some((about.dev(), about.ino()))),
-    }
+    unless_missing(fs::metadata(path).map(|about| (about.dev(), about.ino())))
 }
 
 impl Role {

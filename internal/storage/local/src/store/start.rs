@@ -30,12 +30,14 @@ use crate::{
         WAL_SYNC_INTERVAL,
     },
     commit::{
-        ActiveFile, Bypass, BypassThreads, DurableEnd, LocalAppender, Sequencer, Spacing, WalInbox, WalWriter,
+        ActiveFile, Bypass, BypassThreads, DurableEnd, LocalAppender, Sequencer, Spacing, WalInbox,
+        WalWriter, run_wal_thread,
     },
     flush::{Flusher, PaddedLogs, Policy, RunWriter, SegmentWriter, Sorter},
     log::{LocalLog, LogView, Logs, Readers},
     maintenance::{
-        Cleaner, CleanerTeam, DiskLimit, Eviction, Freeing, Pacer, Remover, Retention, ScrubState, Scrubber,
+        Cleaner, CleanerTeam, DiskLimit, Eviction, Freeing, Pacer, Remover, Retention, Rounds, ScrubState,
+        Scrubber,
     },
     options::Options,
     recovery::{KnownLogs, Recovered, recover},
@@ -76,24 +78,26 @@ impl LogStore {
         let disk = remote.as_ref().map_or(disk, |remote| remote.disk());
         let dirs = [root.join("logs"), root.join("wal"), root.join("checkpoint")];
         for dir in &dirs {
-            disk.create_dir(dir).map_err(io_error(dir))?;
+            disk.create_dir(dir).map_err(OpenError::io(dir))?;
         }
-        disk.sync_dir(root).map_err(|error| io_error(root)(error.into()))?;
+        disk.sync_dir(root).map_err(|error| OpenError::io(root)(error.into()))?;
         let [logs_dir, wal_dir, checkpoint_dir] = dirs;
         let files = Arc::new(SegmentFiles::new(disk.clone(), logs_dir, options.max_open_files));
         let now = time.now_for_numbers();
         let mut recovered =
             recover(&files, remote.as_deref(), wal_dir.clone(), checkpoint_dir, known, options, now)?;
-        clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io_error(&root.join(CLOCK_FILE)))?;
+        clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(OpenError::io(&root.join(CLOCK_FILE)))?;
         let wal_max = match options.wal_max {
             Some(bytes) => bytes.min(RING_BYTES_MAX),
-            None => DiskUsage::of(disk.space(&wal_dir).map_err(io_error(root))?).plan().default_ring_bytes,
+            None => {
+                DiskUsage::of(disk.space(&wal_dir).map_err(OpenError::io(root))?).plan().default_ring_bytes
+            }
         };
         recovered.report(&conditions);
         files.sealed.attach_broker(conditions.clone(), time.clone());
         let behind = logs_behind(&recovered);
         let begun = recovered.checkpoints.begin_incarnation(recovered.epoch);
-        begun.map_err(io_error(&root.join("checkpoint")))?;
+        begun.map_err(OpenError::io(&root.join("checkpoint")))?;
         remove_logs(&files, &known.deleting)?;
 
         let padded = Arc::new(PaddedLogs::new(files.direct_max()));
@@ -108,14 +112,9 @@ impl LogStore {
         let flusher = start.flusher(&store);
         let scrubber = start.scrubber(&store, &durable_end).resume();
         let keeper = start.keeper(&store, checkpoints, clock_file, durable_end, deleted_logs);
-        let bodies: [ThreadBody; 4] = [
-            Box::new(move || crate::commit::run(wal_writer)),
-            Box::new(move || flusher.run()),
-            Box::new(move || keeper.run()),
-            Box::new(move || scrubber.run()),
-        ];
         watched.iter().for_each(WatchedDisk::started);
-        store.threads = start.spawn(&store, bodies).map_err(io_error(root))?.into();
+        store.threads =
+            start.spawn(&store, wal_writer, flusher, keeper, scrubber).map_err(OpenError::io(root))?.into();
         Ok(store)
     }
 
@@ -153,8 +152,6 @@ pub(super) struct OuterParts {
     pub(super) watched: Option<WatchedDisk>,
 }
 
-type ThreadBody = Box<dyn FnOnce() + Send>;
-
 /// Builds the parts of a store.
 struct Start<'a> {
     root: &'a Path,
@@ -180,7 +177,7 @@ impl Start<'_> {
         let (queues, inbox) = (Arc::new(WorkQueues::default()), Arc::new(WalInbox::default()));
         let ring = Arc::new(self.ring(&mut recovered.wal, &inbox));
         let durable_end = DurableEnd::open(files.disk().clone(), root, recovered.wal.next_lsn)
-            .map_err(io_error(&root.join(WAL_MARK)))?;
+            .map_err(OpenError::io(&root.join(WAL_MARK)))?;
         let scrub = Arc::new(ScrubState::default());
         let readers = Readers::new(files.clone(), time.clone(), scrub.damage.clone(), options.workers);
         let store = LogStore {
@@ -258,7 +255,6 @@ impl Start<'_> {
             backlog: VecDeque::new(),
             spacing: Spacing::default(),
             head: Piece::standalone(BLOCK),
-            clock: store.time.clone(),
             queues: store.queues.clone(),
             faults: store.faults.clone(),
             sequencer,
@@ -343,7 +339,7 @@ impl Start<'_> {
             faults: store.faults.clone(),
             stop: store.stop.clone(),
             schedule: CheckpointSchedule::new(options.checkpoint_interval, options.wal_file_bytes),
-            checkpoint_writer: CheckpointWriter {
+            writer: CheckpointWriter {
                 checkpoints,
                 files: files.clone(),
 
@@ -377,7 +373,6 @@ impl Start<'_> {
             closed_at: HashMap::new(),
             pass_began: Duration::ZERO,
             pacer: store.pacer.clone(),
-            clock: store.time.clone(),
             random: self.random.clone(),
             faults: store.faults.clone(),
         }
@@ -415,14 +410,17 @@ impl Start<'_> {
     fn spawn(
         &self,
         store: &LogStore,
-        [wal, flusher, keeper, scrubber]: [ThreadBody; 4],
+        wal: WalWriter,
+        flusher: Flusher,
+        keeper: Keeper,
+        scrubber: Rounds,
     ) -> io::Result<Threads> {
         let LogStore { inbox, ring, faults, readers, remote, logs, .. } = store;
         let remover = self.remover(store);
         let team = Arc::new(CleanerTeam::new(self.options.cleaners, self.options.cleaner_bytes));
         let retention = self.retention(store, self.cleaner(store, &team, None));
         let cleaners = Vec::from_iter((0..team.size).map(|number| self.cleaner(store, &team, Some(number))));
-        let spawn = |name: &str, body: ThreadBody| {
+        let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
             let (inbox, ring) = (inbox.clone(), ring.clone());
             let is_wal = name == "wal";
             let abandon = move || {
@@ -434,12 +432,12 @@ impl Start<'_> {
             faults.spawn(name, body, abandon).map(Some)
         };
         let mut threads = Threads {
-            wal: spawn("wal", wal)?,
-            flusher: spawn("flusher", flusher)?,
-            keeper: spawn("keeper", keeper)?,
+            wal: spawn("wal", Box::new(move || run_wal_thread(wal)))?,
+            flusher: spawn("flusher", Box::new(move || flusher.run()))?,
+            keeper: spawn("keeper", Box::new(move || keeper.run()))?,
             retention: spawn("retention", Box::new(move || retention.run()))?,
             remover: spawn("remover", Box::new(move || remover.run()))?,
-            scrubber: spawn("scrubber", scrubber)?,
+            scrubber: spawn("scrubber", Box::new(move || scrubber.run()))?,
             ..Threads::default()
         };
         for cleaner in cleaners {
@@ -479,14 +477,10 @@ fn logs_behind(Recovered { logs, checkpoints, .. }: &Recovered) -> HashSet<LogId
 
 fn remove_logs(files: &SegmentFiles, logs: &HashSet<LogId>) -> Result<(), OpenError> {
     for log in logs {
-        files.remove_log(*log, &mut drop).map_err(|error| io_error(&files.dir(*log))(error))?;
+        files.remove_log(*log, &mut drop).map_err(|error| OpenError::io(&files.dir(*log))(error))?;
     }
     if !logs.is_empty() {
-        files.disk().sync_dir(files.root()).map_err(|error| io_error(files.root())(error.into()))?;
+        files.disk().sync_dir(files.root()).map_err(|error| OpenError::io(files.root())(error.into()))?;
     }
     Ok(())
-}
-
-fn io_error(path: &Path) -> impl FnOnce(io::Error) -> OpenError {
-    move |error| OpenError::Io { path: path.into(), error }
 }

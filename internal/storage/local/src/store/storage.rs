@@ -1,15 +1,6 @@
 //! Storage on local disk as the broker uses it: the store of logs and the state database of one data
 //! directory.
 //!
-//! | in the data directory | what it is |
-//! |---|---|
-//! | `lock` | the file that the running process holds a lock on |
-//! | `clock` | the last known time |
-//! | `state.db` | the state database |
-//! | `state.db-reserve` | space for groups and deletions when the disk is full |
-//! | `topics.list` | a copy of the topics, for a repair |
-//! | `wal/`, `checkpoint/`, `logs/` | the store of logs |
-//!
 //! At each start, the database tells the store which logs exist. When nothing on the disk refers to a deleted
 //! log any more, the store tells the database, which then deletes its row. So a row outlives every trace of
 //! its logs on disk.

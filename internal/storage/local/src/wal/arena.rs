@@ -17,7 +17,6 @@
 //! but together they get only an eighth of the arena. So the first one is not starved.
 
 use std::{
-    fmt,
     ptr::null_mut,
     slice,
     sync::{
@@ -233,12 +232,6 @@ impl Drop for Loan {
     }
 }
 
-impl fmt::Debug for Arena {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Arena").field("held", &self.held()).field("limit", &self.limit()).finish()
-    }
-}
-
 /// Registers the first waiting request until it is dropped.
 struct Wanted<'a>(&'a Pool);
 
@@ -302,12 +295,6 @@ impl Piece {
     /// Makes the bytes read-only and shared.
     pub(crate) fn freeze(self) -> Bytes {
         Bytes::from_owner(Frozen(self))
-    }
-}
-
-impl fmt::Debug for Piece {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Piece").field("len", &self.len()).finish_non_exhaustive()
     }
 }
 

@@ -71,7 +71,7 @@ pub(crate) struct Ring {
     doorbell: Arc<Doorbell>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct RingState {
     /// Files in use, oldest first. The last one is being written.
     live: VecDeque<Arc<WalFile>>,
@@ -135,22 +135,7 @@ impl Ring {
         let next_number =
             live.iter().map(|f| f.number).chain(spares.iter().map(|s| s.number)).max().map_or(1, |n| n + 1);
         let bytes = live.iter().map(|f| f.header.file_len).chain(spares.iter().map(|s| s.len)).sum();
-        let state = RingState {
-            live: live.into(),
-            freed: Vec::new(),
-            spares,
-            is_short_due: false,
-            has_grown: false,
-            short: None,
-            is_single_use: false,
-            removing: 0,
-            bytes,
-            next_number,
-            wanted: false,
-            older_wanted: false,
-            disk_full: false,
-            stopped: false,
-        };
+        let state = RingState { live: live.into(), spares, bytes, next_number, ..RingState::default() };
         Self {
             disk,
             dir,

@@ -14,7 +14,7 @@ use self::{checkpoint::CheckpointQueue, flush::FlushQueue, retention::RetentionQ
 pub(crate) use self::{
     checkpoint::{CheckpointRequest, Dirty},
     read_failures::Unreadable,
-    removals::{Removals, SealedPin, disk_bytes},
+    removals::{Removals, RemovalsState, SealedPin, disk_bytes},
     retention::{RetentionSchedule, TieredGrowth, Work, is_expendable},
     uncopied::{LogChange, LogChanges},
 };

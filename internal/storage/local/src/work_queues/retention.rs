@@ -95,12 +95,8 @@ impl RetentionQueue {
     /// The size at which a log with these settings begins a new segment.
     pub(crate) fn segment_bytes(&self, log: &LocalLog, settings: &LogSettings) -> u32 {
         if settings.tiering.is_some() {
-            return self
-                .state
-                .lock()
-                .tiered
-                .map_or(u32::MAX, |it| it.segment_bytes)
-                .min(settings.segment_bytes);
+            let tiered = self.state.lock().tiered;
+            return tiered.map_or(u32::MAX, |it| it.segment_bytes).min(settings.segment_bytes);
         }
         let sizes = self.state.lock().segment_sizes.filter(|_| is_expendable(settings));
         sizes.map_or(u32::MAX, |sizes| sizes.of_log(log.size())).min(settings.segment_bytes)

@@ -389,7 +389,7 @@ impl Drop for StateDb {
 
 impl fmt::Debug for StateDb {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateDb").field("faults", &self.faults).finish_non_exhaustive()
+        f.debug_struct("StateDb").field("fault", &self.faults.first()).finish_non_exhaustive()
     }
 }
 

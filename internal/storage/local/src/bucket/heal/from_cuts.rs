@@ -14,9 +14,9 @@ use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Access, BLOCK, DiskFile, FileKind, Log};
 use ottla_storage_files::{
     disk::{RemoteError, is_intact, read_around_bad_blocks},
-    sealed::{Directory, Unsorted},
+    sealed::{Directory, SealedFile, Unsorted},
     segment::{Part, header_at, whole_batches},
-    wal::{FileHeader, WalFile},
+    wal::WalFile,
 };
 use ottla_storage_state::catalog::FileName;
 
@@ -162,11 +162,13 @@ impl<'a> Healer<'a> {
     fn offer_sealed_copies(&mut self) -> io::Result<()> {
         let (mut directories, mut files) = (SortedMap::new(), HashMap::new());
         for row in self.remote.catalog.files_of(None)? {
-            let header =
-                FileHeader { sequence: row.identity.generation, file_len: row.len, ..FileHeader::default() };
+            let (sequence, len) = (row.identity.generation, row.len);
             match (row.name, self.remote.open_copy(row)) {
                 (FileName::Sealed(number), file) => {
-                    drop(files.insert(header.sequence, Arc::new(WalFile { file, header, number })))
+                    files.insert(
+                        sequence,
+                        WalFile::sealed(file, SealedFile { sequence, number, len, directory: 0 }),
+                    );
                 }
                 (FileName::Directory(number), file) => drop(directories.insert(number, file)),
                 (FileName::Segment(..), _) => {}
@@ -197,12 +199,11 @@ impl<'a> Healer<'a> {
         let (mut padding, offset) = (log.write_lock(), header.base_offset);
         let (location, segment, epoch) = log.view(|view| {
             let location = view.location(offset);
-            let segment = if let Some(Location::Segment(at)) = location {
-                Some(view.segments[at].clone())
-            } else {
-                None
-            };
-            (location, segment, view.epochs.entries().iter().rfind(|it| it.1 <= offset).map(|it| it.0))
+            (
+                location,
+                view.segment_with(offset).cloned(),
+                view.epochs.entries().iter().rfind(|it| it.1 <= offset).map(|it| it.0),
+            )
         });
         let written = match (location, segment) {
             // After a restore of an earlier moment, or a repair, other records can have these offsets.

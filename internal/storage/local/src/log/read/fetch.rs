@@ -13,7 +13,8 @@ use bytes::Bytes;
 use ottla_budget::{UNTAKEN_BYTES_PER_READER, Untaken};
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{
-    DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
+    BoxFuture, DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece,
+    ReadRequest,
 };
 use ottla_storage_files::{
     disk::unless_missing,
@@ -59,6 +60,25 @@ enum Job {
     Ahead(Arc<Segment>, Epochs),
     SealedAhead(u64),
     Rebuild(Arc<Segment>, LogSettings),
+}
+
+impl LocalLog {
+    /// Lets a reader thread do `read`, and returns the result.
+    pub(crate) fn on_reader_thread<T: Send + 'static>(
+        self: Arc<Self>,
+        read: impl Fn(&Readers, &Self) -> Attempt<T, ReadError> + Send + 'static,
+    ) -> BoxFuture<Result<T, ReadError>> {
+        self.copy_on_reader_thread(read, |_| 0)
+    }
+
+    /// The same for a read whose memory nobody has reserved. `copied` gives the size of its result.
+    pub(crate) fn copy_on_reader_thread<T: Send + 'static>(
+        self: Arc<Self>,
+        read: impl Fn(&Readers, &Self) -> Attempt<T, ReadError> + Send + 'static,
+        copied: fn(&T) -> usize,
+    ) -> BoxFuture<Result<T, ReadError>> {
+        Box::pin(async move { self.readers.clone().ask(move |readers| read(readers, &self), copied).await })
+    }
 }
 
 impl Readers {
@@ -127,16 +147,8 @@ impl Readers {
         }
     }
 
-    /// Lets a reader thread do `read`, and returns the result.
-    pub(crate) async fn on_reader_thread<T: Send + 'static>(
-        &self,
-        read: impl Fn(&Self) -> Attempt<T, ReadError> + Send + 'static,
-    ) -> Result<T, ReadError> {
-        self.copy_on_reader_thread(read, |_| 0).await
-    }
-
-    /// The same for a read whose memory nobody has reserved. `copied` gives the size of its result.
-    pub(crate) async fn copy_on_reader_thread<T: Send + 'static>(
+    /// Queues a read, and waits for its result.
+    async fn ask<T: Send + 'static>(
         &self,
         read: impl Fn(&Self) -> Attempt<T, ReadError> + Send + 'static,
         copied: fn(&T) -> usize,
@@ -179,7 +191,7 @@ impl Readers {
         let read = match self.look_up(log, &mut request)? {
             Lookup::Read(read) => Ok(Some(read)),
             Lookup::Wal => Ok(None),
-            Lookup::Segment(location) => match self.read_segment(log, &location, request, Waiting::Never) {
+            Lookup::Segment(location) => match self.read_segment(log, &location, request, false) {
                 Ok(read) => Ok(Some(read)),
                 Err(SegmentError::WouldWait) => Ok(None),
                 Err(error) => Err(self.failure(&location.segment, request.offset, error)),
@@ -203,7 +215,7 @@ impl Readers {
         retry("the segment at this offset is missing", || match self.look_up(log, &mut request)? {
             Lookup::Read(read) => Ok(read),
             Lookup::Wal => tail::for_consumer(request.offset, tail::read(self, log, request)),
-            Lookup::Segment(location) => match self.read_segment(log, &location, request, Waiting::Allowed) {
+            Lookup::Segment(location) => match self.read_segment(log, &location, request, true) {
                 Ok(read) => Ok(read),
                 Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                     self.suspect(&location.segment);
@@ -226,11 +238,12 @@ impl Readers {
                 return Err(ReadError::OutOfRange { offset: request.offset, bounds });
             }
             request.offset = view.skip_removed(request.offset, request.end);
-            match if request.offset < request.end {
+            let location = if request.offset < request.end {
                 view.location(request.offset)
             } else {
                 Some(Location::End)
-            } {
+            };
+            match location {
                 Some(Location::End) => Ok(Lookup::Read(Read {
                     bounds,
                     pieces: Vec::new(),
@@ -265,7 +278,7 @@ impl Readers {
         log: &LocalLog,
         location: &SegmentLocation,
         request: ReadRequest,
-        waiting: Waiting,
+        may_wait: bool,
     ) -> Result<Read, SegmentError> {
         let &SegmentLocation { ref segment, len, end, bounds } = location;
         if request.max_bytes == 0 && !request.at_least_one && segment.is_remote() {
@@ -273,13 +286,13 @@ impl Readers {
         }
         // A search in a remote index takes several requests, so a consumer continues where its last read has ended.
         let continued = if segment.is_remote() {
-            self.may_wait_for_bucket().then_some(()).ok_or(SegmentError::WouldWait)?;
+            require(self.may_wait_for_bucket())?;
             segment.checked().position_of(request.offset)
         } else {
             log.record_read();
             None
         };
-        let (file, index) = if waiting == Waiting::Allowed {
+        let (file, index) = if may_wait {
             (self.files.of(segment, Part::Log)?, self.index(segment, Part::Index)?)
         } else {
             // Opening a file may wait for the disk.
@@ -287,12 +300,8 @@ impl Readers {
             (opened(Part::Log)?, Some(opened(Part::Index)?))
         };
         let file = self.log_file(segment, file, COPY_MAX.min(request.max_bytes as u64) + FIRST_WINDOW as u64);
-        let seek = Seek {
-            log: &file,
-            index: index.as_ref(),
-            may_wait: waiting == Waiting::Allowed,
-            interval: log.settings().index_interval_bytes.into(),
-        };
+        let interval = log.settings().index_interval_bytes.into();
+        let seek = Seek { log: &file, index: index.as_ref(), may_wait, interval };
         if let Some(at) = continued {
             file.inner.start_reading(at, REMOTE_READS_AHEAD * COPY_MAX.min(request.max_bytes as u64))?;
         }
@@ -306,11 +315,11 @@ impl Readers {
             Some(Err(SegmentError::Damaged { at, .. })) if at > found.at => at,
             Some(stop) => stop?.at,
         };
-        let (pieces, more) = match self.read_from(log, &file, found, len, request, waiting) {
+        let (pieces, more) = match self.read_from(log, &file, found, len, request, may_wait) {
             // The header of a damaged batch may claim offsets that belong to other batches.
-            Err(SegmentError::Damaged { at, what, .. }) if waiting == Waiting::Allowed => {
+            Err(SegmentError::Damaged { at, what, .. }) if may_wait => {
                 found = seek.seek_past(at, what, request.offset)?;
-                self.read_from(log, &file, found, len, request, waiting)?
+                self.read_from(log, &file, found, len, request, may_wait)?
             }
             read => read?,
         };
@@ -334,12 +343,12 @@ impl Readers {
         FoundBatch { at, header, .. }: FoundBatch,
         segment_len: u64,
         request: ReadRequest,
-        waiting: Waiting,
+        may_wait: bool,
     ) -> Result<(Vec<ReadPiece>, bool), SegmentError> {
         let first_len = header.length;
         // If a damaged header claims the offset at which the request ends, the consumer would wait for ever.
         if at >= segment_len && header.base_offset < request.end {
-            waiting.allow()?;
+            require(may_wait)?;
             check_crc(file, at, &header)?;
         }
         if at >= segment_len || (first_len > request.max_bytes && !request.at_least_one) {
@@ -353,16 +362,14 @@ impl Readers {
         if end - at >= SEND_FILE_MIN && !self.may_wait_for_bucket() && file.is_trusted(at, end) {
             self.request_read_ahead(log, &file.segment, at, end);
             let len = u32::try_from(end - at).unwrap_or(u32::MAX);
-            return Ok((
-                vec![ReadPiece::File(FileRange { file: file.inner.clone(), at, len })],
-                end < segment_len,
-            ));
+            let range = FileRange { file: file.inner.clone(), at, len };
+            return Ok((vec![ReadPiece::File(range)], end < segment_len));
         }
         let end = end.min(at.saturating_add(COPY_MAX.max(first_len as u64)));
-        let bytes = if let Some(bytes) = file.read_trusted(at, end, waiting == Waiting::Allowed)? {
+        let bytes = if let Some(bytes) = file.read_trusted(at, end, may_wait)? {
             bytes
         } else {
-            waiting.allow()?;
+            require(may_wait)?;
             if first_len > request.max_bytes.max(LARGE_BATCH) {
                 check_crc(file, at, &header)?;
             }
@@ -410,16 +417,8 @@ struct SegmentLocation {
     bounds: LogBounds,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Waiting {
-    Never,
-    Allowed,
-}
-
-impl Waiting {
-    fn allow(self) -> Result<(), SegmentError> {
-        if self == Self::Allowed { Ok(()) } else { Err(SegmentError::WouldWait) }
-    }
+fn require(may_wait: bool) -> Result<(), SegmentError> {
+    if may_wait { Ok(()) } else { Err(SegmentError::WouldWait) }
 }
 
 fn from_tail(view: &LogView, first: usize, request: ReadRequest, bounds: LogBounds) -> Lookup {

@@ -1,6 +1,6 @@
 //! The state that the reader threads share, and their queue of work.
 
-use std::{collections::VecDeque, fmt, ops::Range, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use ottla_budget::{RecordWorkers, Untaken, WorkerLimits};
 use ottla_records::{LogId, Offset};
@@ -51,12 +51,6 @@ pub(super) struct Queue {
     /// Closed segments whose indexes must be rebuilt.
     pub(super) rebuilds: VecDeque<(Arc<Segment>, LogSettings)>,
     pub(super) stopped: bool,
-}
-
-impl fmt::Debug for Readers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Readers").field("files", &self.files).finish_non_exhaustive()
-    }
 }
 
 impl Readers {

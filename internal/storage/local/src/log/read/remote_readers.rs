@@ -11,7 +11,7 @@ use super::{
     readers::{Readers, Request},
     seek::Seek,
 };
-use crate::log::{LocalLog, view::Location};
+use crate::log::LocalLog;
 
 /// No read is prepared while this many wait.
 const QUEUED_MAX: usize = 8;
@@ -41,10 +41,7 @@ impl Readers {
 
     /// Searches a remote segment in advance, so that the first reads of many partitions wait for the bucket together.
     pub(crate) fn prepare_remote(&self, log: &LocalLog, offset: Offset) {
-        let segment = log.view(|view| match view.location(offset)? {
-            Location::Segment(at) if view.segments[at].is_remote() => Some(view.segments[at].clone()),
-            _ => None,
-        });
+        let segment = log.view(|view| view.segment_with(offset).filter(|it| it.is_remote()).cloned());
         if let Some(segment) = segment.filter(|it| it.checked().position_of(offset).is_none())
             && self.queue.lock().remote_requests.len() < QUEUED_MAX
         {

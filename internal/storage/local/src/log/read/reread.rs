@@ -85,10 +85,8 @@ impl Readers {
             let (at, base) =
                 self.position(segment, *len, offset).map_err(|error| self.failure(segment, offset, error))?;
             if skip < len - at {
-                return Ok(SegmentPosition::In(
-                    SegmentOrigin { segment: segment.clone(), at, base, file: None },
-                    skip,
-                ));
+                let origin = SegmentOrigin { segment: segment.clone(), at, base, file: None };
+                return Ok(SegmentPosition::In(origin, skip));
             }
             skip -= len - at;
         }

@@ -187,8 +187,8 @@ impl<'a> Seek<'a> {
         len: u64,
     ) -> Result<FoundBatch, SegmentError> {
         let mut readable = None;
-        for number in before..before + LATER_ENTRIES {
-            let Some(entry) = self.entry(number)? else { break };
+        for count in before + 1..=before + LATER_ENTRIES {
+            let Some(entry) = self.last_entry_of(count)? else { break };
             let Some(header) = self.named_batch(entry, len)? else { continue };
             if header.base_offset <= wanted && wanted <= header.last_offset() {
                 return Ok(FoundBatch { at: entry.1, header, index_is_wrong: false });
@@ -219,10 +219,7 @@ impl<'a> Seek<'a> {
         wanted: Offset,
         len: u64,
     ) -> Result<Option<(Offset, u64)>, SegmentError> {
-        match self.entries_before(wanted, len)?.checked_sub(1) {
-            None => Ok(None),
-            Some(last) => self.entry(last),
-        }
+        self.last_entry_of(self.entries_before(wanted, len)?)
     }
 
     /// The number of index entries that are not above `wanted`.
@@ -240,10 +237,7 @@ impl<'a> Seek<'a> {
         wanted: Offset,
         len: u64,
     ) -> Result<Result<FoundBatch, ChainBreak>, SegmentError> {
-        let first = match number.checked_sub(1) {
-            None => None,
-            Some(number) => self.entry(number)?,
-        };
+        let first = self.last_entry_of(number)?;
         let start = first.map_or(0, |(_, position)| position);
         let has_gaps = self.log.segment.has_gaps();
         let (mut at, mut last, mut skipped) = (start, start, None);
@@ -308,7 +302,9 @@ impl<'a> Seek<'a> {
         Ok(crc_matches(self.log, at, &header)?.then_some(header))
     }
 
-    fn entry(&self, number: u64) -> Result<Option<(Offset, u64)>, SegmentError> {
+    /// The last of the first `count` index entries.
+    fn last_entry_of(&self, count: u64) -> Result<Option<(Offset, u64)>, SegmentError> {
+        let Some(number) = count.checked_sub(1) else { return Ok(None) };
         let mut entry = [0; OFFSET_ENTRY];
         let at = number.saturating_mul(OFFSET_ENTRY as u64);
         if at + OFFSET_ENTRY as u64 > self.index_len() {

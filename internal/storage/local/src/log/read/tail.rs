@@ -17,11 +17,7 @@ use super::{
     wal_run::{COPY_MAX, check, copy_run},
 };
 use crate::{
-    log::{
-        LocalLog,
-        damage::DamagedFile,
-        view::{Location, TailEntry},
-    },
+    log::{LocalLog, damage::DamagedFile, view::TailEntry},
     schedule::Backlog,
 };
 
@@ -31,20 +27,17 @@ const REMOTE_BLOCKS_MAX: usize = 16;
 
 /// Reads from the WAL.
 pub(super) fn read(readers: &Readers, log: &LocalLog, request: ReadRequest) -> Attempt<Read> {
+    let nothing =
+        || Ok(Read { bounds: log.bounds(), pieces: Vec::new(), more: true, origin: request.offset.into() });
     // Even a lookup can cost a request to the bucket.
     if request.max_bytes == 0 && !request.at_least_one {
-        return Ok(Read {
-            bounds: log.bounds(),
-            pieces: Vec::new(),
-            more: true,
-            origin: request.offset.into(),
-        });
+        return nothing();
     }
     let mut run = log.unflushed_run(readers, request.offset, request.max_bytes.min(COPY_MAX))?;
     run.retain(|entry| entry.base < request.end);
     let (bounds, origin) = (log.bounds(), request.offset.into());
     if run.first().is_none_or(|first| first.len as usize > request.max_bytes && !request.at_least_one) {
-        return Ok(Read { bounds, pieces: Vec::new(), more: true, origin });
+        return nothing();
     }
     if readers.may_wait_for_bucket() {
         let neighbours = run.chunk_by(|one, next| {
@@ -99,11 +92,7 @@ fn is_damage(error: &io::Error) -> bool {
 
 /// Makes it known that the flusher has moved a damaged batch into a segment.
 pub(crate) fn note_flushed_damage(log: &LocalLog, offsets: Range<Offset>) {
-    let base = log.view(|view| match view.location(offsets.start)? {
-        Location::Segment(at) => Some(view.segments[at].base()),
-        Location::Tail(_) | Location::Sealed(_) | Location::End => None,
-    });
-    if let Some(base) = base {
+    if let Some(base) = log.view(|view| Some(view.segment_with(offsets.start)?.base())) {
         log.readers.damage.found(log.id, DamagedFile::Segment(base, Part::Log), offsets, WRONG_CRC);
     }
 }

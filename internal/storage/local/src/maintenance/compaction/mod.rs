@@ -97,7 +97,6 @@ pub(crate) struct Cleaner {
     pub(crate) closed_at: HashMap<LogId, Duration>,
     pub(crate) pass_began: Duration,
     pub(crate) pacer: Arc<Pacer>,
-    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: Arc<TimeJudge>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) faults: Faults,
@@ -111,13 +110,12 @@ impl Cleaner {
         system().lower_priority();
         let (mut pause, team) = (Duration::MAX, self.team.clone());
         while let Some(pace) = self.pacer.pause(pause) {
-            (pause, self.pass_began) = (Duration::MAX, self.clock.monotonic());
+            (pause, self.pass_began) = (Duration::MAX, self.time.monotonic());
             let mut logs =
                 Vec::from_iter(self.logs.lock().values().filter(|log| log.is_compacted()).cloned());
             let mut failed = team.failed.lock();
             *failed = logs.iter().filter_map(|log| failed.remove_entry(&log.id())).collect();
-            let is_recent =
-                |failure: &Failure| self.clock.monotonic() - failure.at < pace.pause_after_error();
+            let is_recent = |failure: &Failure| self.time.monotonic() - failure.at < pace.pause_after_error();
             logs.retain(|log| {
                 Some(team.cleaner_of(log.id())) == self.number
                     && !failed.get(&log.id()).is_some_and(is_recent)
@@ -143,7 +141,7 @@ impl Cleaner {
                     Err(error) => {
                         let case = Case::of_log(&log.name(), &error);
                         self.conditions.raise(&COMPACTION_FAILS, case.clone());
-                        failed.insert(log.id(), Failure { at: self.clock.monotonic(), case });
+                        failed.insert(log.id(), Failure { at: self.time.monotonic(), case });
                     }
                 }
             }
@@ -168,7 +166,7 @@ impl Cleaner {
         if self.number.is_none() {
             return Backlog::URGENT;
         }
-        let elapsed = self.clock.monotonic().saturating_sub(self.pass_began);
+        let elapsed = self.time.monotonic().saturating_sub(self.pass_began);
         Backlog::of(elapsed.as_secs(), 0..LONG_PASS.as_secs()).min(Backlog::HIGH)
     }
 

@@ -144,11 +144,8 @@ impl<'a> Output<'a> {
 
 impl NewFile {
     fn create(Cleaner { files, .. }: &Cleaner, log: LogId, base: Offset, part: Part) -> io::Result<Self> {
-        let file = files.disk().open(
-            &swap::new_path(files, log, base, part),
-            Access::CreateNew,
-            FileKind::Cached,
-        )?;
+        let path = swap::new_path(files, log, base, part);
+        let file = files.disk().open(&path, Access::CreateNew, FileKind::Cached)?;
         Ok(Self { file, written: 0, pending: Vec::new() })
     }
 

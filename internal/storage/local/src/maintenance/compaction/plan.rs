@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
-    Compaction, Log, LogSettings,
+    Clock, Compaction, Log, LogSettings,
     compaction::{Cleanable, CompactionNeed, SegmentSummary},
 };
 use ottla_storage_files::disk::is_full;
@@ -104,7 +104,7 @@ impl Cleaner {
         });
         let Some(first) = first else { return Ok(()) };
         // Records can arrive with old timestamps, or without any. They must not close a segment in each pass.
-        let now = self.clock.monotonic();
+        let now = self.time.monotonic();
         let is_overdue = compaction.is_overdue(first, wall_time)
             && self.closed_at.get(&log.id()).is_none_or(|at| Some(now - *at) >= compaction.max_lag);
         if is_overdue || is_old || bytes > settings.segment_bytes.into() {

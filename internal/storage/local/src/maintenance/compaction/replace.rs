@@ -1,13 +1,13 @@
 //! Puts a new segment in the place of old ones, on the disk and for readers.
 
-use std::{
-    io::{self, ErrorKind},
-    sync::Arc,
-};
+use std::{io, sync::Arc};
 
 use ottla_records::Offset;
 use ottla_storage::Log;
-use ottla_storage_files::{disk::is_full, segment::Part};
+use ottla_storage_files::{
+    disk::{is_full, unless_missing},
+    segment::Part,
+};
 
 use super::{CleanError, Cleaner};
 use crate::{
@@ -72,12 +72,8 @@ impl Cleaner {
             // A base in the bucket may still need the aborted transactions.
             let has_aborted = log.view(|view| view.transactions.index(segment.base()).is_some());
             let parts = Part::ALWAYS.into_iter().chain(has_aborted.then_some(Part::TxnIndex));
-            let parts = parts.map(|part| Ok((part, self.files.of(segment, part)?)));
-            parts
-                .filter(|it: &io::Result<_>| {
-                    !it.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)
-                })
-                .collect()
+            let open = |part| unless_missing(self.files.of(segment, part).map(|file| (part, file)));
+            parts.filter_map(|part| open(part).transpose()).collect()
         };
         let open = old.iter().map(open).collect::<io::Result<_>>()?;
         if log.state.begin_swap(lease, old) { Ok(open) } else { Err(CleanError::LogChanged) }

@@ -14,7 +14,7 @@ use std::{
 use ottla_budget::UnreadableBatch;
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{
-    Log, LogSettings, WallTime,
+    Clock, Log, LogSettings, WallTime,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
 };
 use ottla_storage_files::segment::Cleaned;
@@ -61,7 +61,7 @@ impl Cleaner {
     ) -> Result<bool, CleanError> {
         let log = lease.log();
         let mut share = self.team.share();
-        let began = self.clock.monotonic();
+        let began = self.time.monotonic();
         let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
         share.keep(keys.bytes());
         let loan = self.borrow(keys.bytes() + BUFFER_BYTES)?;
@@ -85,13 +85,8 @@ impl Cleaner {
         let mapped_end = keys.end();
         segments.retain(|it| it.segment.base() < mapped_end);
         let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
-        let rules = CompactionRules::new(
-            keys,
-            filter,
-            now,
-            compaction.delete_retention,
-            log.bounds().high_watermark.plus(-1),
-        );
+        let last = log.bounds().high_watermark.plus(-1);
+        let rules = CompactionRules::new(keys, filter, now, compaction.delete_retention, last);
         let mut rewrite =
             Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
@@ -102,7 +97,7 @@ impl Cleaner {
             metrics.compacted_bytes += bytes_before;
             metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
         }
-        let ms = (self.clock.monotonic() - began).as_millis();
+        let ms = (self.time.monotonic() - began).as_millis();
         tracing::info!(
             bytes_before,
             bytes_after,

@@ -31,7 +31,7 @@ use ottla_storage_files::{
 use parking_lot::Mutex;
 
 pub use self::progress::{Progress, SCRUB_FILE};
-pub(crate) use self::scrubber::Scrubber;
+pub(crate) use self::scrubber::{Rounds, Scrubber};
 use crate::{
     log::{DamagedFile, DamagedRange, KnownDamage, Logs},
     wal::Ring,

@@ -10,7 +10,7 @@ use ottla_storage_files::{
     disk::UncachedFile,
     faults::Stopping,
     sealed::{Directory, SealedBatch, SealedFile, files_from},
-    wal::{FileHeader, WalFile},
+    wal::WalFile,
 };
 
 use super::{is_unflushed, scrubber::Scrubber};
@@ -30,11 +30,10 @@ impl Scrubber {
     }
 
     fn verify_sealed(&self, file: SealedFile, rate: f64) -> io::Result<()> {
-        let (SealedFile { sequence, number, len, .. }, batches) = (file, self.listed_batches(file, rate)?);
-        let header = FileHeader { sequence, file_len: len, ..FileHeader::default() };
+        let (number, batches) = (file.number, self.listed_batches(file, rate)?);
         let wal = match self.open_uncached(FileName::Wal(number), rate) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            opened => opened.map(|file| Arc::new(WalFile { file, header, number })),
+            opened => opened.map(|it| WalFile::sealed(it, file)),
         };
         let what = if wal.is_ok() { "a batch differs from what was written" } else { "the file is missing" };
         let mut damaged = Vec::new();
@@ -48,12 +47,8 @@ impl Scrubber {
                     Err(_) => {}
                 }
             }
-            damaged.push(DamagedRange::new(
-                batch.log,
-                DamagedFile::Wal(number),
-                batch.base..batch.next,
-                what,
-            ));
+            let offsets = batch.base..batch.next;
+            damaged.push(DamagedRange::new(batch.log, DamagedFile::Wal(number), offsets, what));
         }
         damaged.retain(|range| is_unflushed(&self.logs, range.log, range.offsets.end));
         let is_intact = damaged.is_empty();

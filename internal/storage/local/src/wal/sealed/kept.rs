@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-use ottla_storage_files::wal::keep_mark;
+use ottla_storage_files::{disk::unless_missing, wal::keep_mark};
 
 use super::{FileName, SealedFiles};
 
@@ -21,10 +21,7 @@ impl SealedFiles {
     }
 
     pub(crate) fn is_kept(&self, number: u64) -> io::Result<bool> {
-        match self.disk.file_len(&self.mark(number)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            len => len.map(|_| true),
-        }
+        Ok(unless_missing(self.disk.file_len(&self.mark(number)))?.is_some())
     }
 
     fn mark(&self, number: u64) -> PathBuf {

@@ -25,8 +25,9 @@ use hashlink::LruCache;
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, IoPermission, conditions::Conditions};
 use ottla_storage_files::{
+    disk::unless_missing,
     sealed::{Directory, SealedBatch, SealedFile, directory_path, files_from, has_directory},
-    wal::{self, FileHeader, WalFile},
+    wal::{self, WalFile},
 };
 use parking_lot::Mutex;
 
@@ -131,11 +132,10 @@ impl SealedFiles {
         self.list().iter().find(|file| file.number == number).copied()
     }
 
-    /// Opens the file with this sequence. Of its header, only the sequence and the length are set.
+    /// Opens the file with this sequence.
     pub(crate) fn wal_file(&self, sequence: u64) -> io::Result<Arc<WalFile>> {
-        let SealedFile { number, len, .. } = self.get(sequence).ok_or(ErrorKind::NotFound)?;
-        let header = FileHeader { sequence, file_len: len, ..FileHeader::default() };
-        Ok(Arc::new(WalFile { file: self.open(FileName::Wal(number))?, header, number }))
+        let sealed = self.get(sequence).ok_or(ErrorKind::NotFound)?;
+        Ok(WalFile::sealed(self.open(FileName::Wal(sealed.number))?, sealed))
     }
 
     pub fn directory(&self, number: u64) -> io::Result<Directory> {
@@ -182,10 +182,7 @@ impl SealedFiles {
             return Ok(None);
         }
         let file = self.open(name).ok();
-        match self.disk.remove_file(&self.path(name)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            removed => removed?,
-        }
+        unless_missing(self.disk.remove_file(&self.path(name)))?;
         self.close(name);
         Ok(file)
     }

@@ -22,7 +22,7 @@ use super::{
     seal::{BUILT, LOCK_PAGE, PAGE, Seal, number_in, term},
     vfs,
 };
-use crate::database::{beside, real_disk};
+use crate::database::{beside, files::real_disk};
 
 /// The position of the number of pages in SQLite's header.
 const PAGE_COUNT_AT: usize = 28;

@@ -16,7 +16,7 @@ use super::{
     seal::{BUILT, LOCK_PAGE, PAGE},
     vfs,
 };
-use crate::database::{beside, error::StateError, real_disk};
+use crate::database::{beside, error::StateError, files::real_disk};
 
 /// The most pages that a quick verification reads: 16 MiB.
 const QUICK_PAGES: u32 = 4096;

@@ -14,7 +14,7 @@ use ottla_storage_files::{
     disk::{PIECE, WithoutBadBlocks, is_intact, read_around_bad_blocks},
     sealed::{Directory, SealedFile, has_directory},
     segment::{Found, Part, Walk, header_at},
-    wal::{FileHeader, WalFile},
+    wal::WalFile,
 };
 use ottla_storage_state::catalog::{CatalogFile, FileId, FileName};
 
@@ -69,7 +69,7 @@ impl<'a> FileReader<'a> {
         new_id: FileId,
         was_compared: bool,
     ) -> Result<Self, FileError> {
-        let mut reader = Self::begin(group.readers(), local, new_id)?;
+        let mut reader = Self::begin(&group.readers, local, new_id)?;
         let Some(earlier) = earlier.filter(|copy| !local.has_replaced(copy)) else { return Ok(reader) };
         let is_same = match &reader.file {
             Some(file) => earlier.len <= local.len && earlier.is_start_of(file.as_ref())?,
@@ -77,7 +77,7 @@ impl<'a> FileReader<'a> {
         };
         let may_be_mended = earlier.is_damaged && (!was_compared || local.is_rebuilt);
         // A damaged file differs from its copy too, but must not replace it.
-        if (is_same && !may_be_mended) || Self::begin(group.readers(), local, new_id)?.finds_damage()? {
+        if (is_same && !may_be_mended) || Self::begin(&group.readers, local, new_id)?.finds_damage()? {
             let is_damaged = earlier.is_damaged || reader.copy.is_damaged;
             reader.copy = CatalogFile { is_damaged, modified: reader.copy.modified, ..earlier.clone() };
             reader.next_batch = (earlier.identity.last_batch, None);
@@ -278,10 +278,9 @@ impl<'a> FileReader<'a> {
         starts: &UnsortedStarts,
         file: Arc<dyn DiskFile>,
     ) -> io::Result<bool> {
-        let SealedFile { sequence, number, len, directory } = sealed;
+        let SealedFile { sequence, directory, .. } = sealed;
         let Ok(listing) = open_sealed(self.readers, FileName::Directory(directory)) else { return Ok(true) };
-        let header = FileHeader { sequence, file_len: len, ..FileHeader::default() };
-        let wal = Arc::new(WalFile { file, header, number });
+        let wal = WalFile::sealed(file, sealed);
         let batches = Directory { file: listing, number: directory }.entries().map_while(Result::ok);
         for batch in batches.filter(|batch| {
             batch.file == sequence && starts.get(&batch.log).is_some_and(|start| batch.next > *start)

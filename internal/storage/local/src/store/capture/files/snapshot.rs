@@ -48,7 +48,7 @@ pub struct Coverage {
 
 /// The files of one log, or the sealed files with their directories.
 pub struct FileGroup {
-    readers: Arc<Readers>,
+    pub(super) readers: Arc<Readers>,
     members: Members,
     pins: (Vec<Arc<Segment>>, Option<SealedPin>),
 }
@@ -113,11 +113,8 @@ impl Snapshot {
         groups.lean_sort_by_key(|group| (!group.pins.0.first().is_some_and(|it| it.has_gaps()), group.log()));
         let sealed = written.current().sealed.clone();
         let pins = (Vec::new(), (!sealed.is_empty()).then(|| removals.pin_sealed()));
-        groups.push(FileGroup {
-            readers: readers.clone(),
-            members: Members::Sealed(sealed, Arc::new(starts)),
-            pins,
-        });
+        let members = Members::Sealed(sealed, Arc::new(starts));
+        groups.push(FileGroup { readers: readers.clone(), members, pins });
         Some(Self { groups, ends, coverage, checkpoint: written.file()? })
     }
 
@@ -184,19 +181,11 @@ impl FileGroup {
                 };
                 for group in sealed.chunk_by(|one, other| one.directory == other.directory) {
                     let number = group[0].directory;
-                    add(
-                        FileName::Directory(number),
-                        self.directory_len(number)?,
-                        0,
-                        Origin::Directory(number),
-                    );
+                    let len = self.directory_len(number)?;
+                    add(FileName::Directory(number), len, 0, Origin::Directory(number));
                     for file in group {
-                        add(
-                            FileName::Sealed(file.number),
-                            file.len,
-                            file.sequence,
-                            Origin::Sealed(*file, starts.clone()),
-                        );
+                        let origin = Origin::Sealed(*file, starts.clone());
+                        add(FileName::Sealed(file.number), file.len, file.sequence, origin);
                     }
                 }
             }
@@ -210,10 +199,6 @@ impl FileGroup {
         // A file that somebody has removed may still be open.
         let len = len.or_else(|_| files.sealed.directory(number)?.file.len());
         len.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(0) } else { Err(error) })
-    }
-
-    pub(super) fn readers(&self) -> &Readers {
-        &self.readers
     }
 }
 
