@@ -9,16 +9,16 @@ use ottla_client::block_on;
 use ottla_records::{ProducerId, TimestampMs};
 use ottla_storage::TopicStore;
 use ottla_storage_local::{STATE_FILE, StateDb};
-use ottla_storage_state::{FRAME, FRAME_HEADER, FoundLogs, HEADER, PAGE, Salvage, Seal, checksum, number};
+use ottla_storage_state::{FRAME, FRAME_HEADER, FoundLogs, HEADER, PAGE, Salvage, Trailer, checksum, number};
 
 const JOURNAL_FILE: &str = "state.db-wal";
 /// A database from before the checksums.
-const UNSEALED: &[u8] = include_bytes!("../../../internal/storage/local/tests/golden/v4/state.db");
+const WITHOUT_TRAILERS: &[u8] = include_bytes!("../../../internal/storage/local/tests/golden/v4/state.db");
 
 /// The same database and its journal, after the migration and some commits.
-static SEALED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
+static TRAILERED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join(STATE_FILE), UNSEALED).unwrap();
+    fs::write(dir.path().join(STATE_FILE), WITHOUT_TRAILERS).unwrap();
     let db = StateDb::open(&dir.path().join(STATE_FILE), Arc::new(|_| {})).unwrap();
     for _ in 0..3 {
         block_on(db.reserve_producer_ids(1, ProducerId(0))).unwrap();
@@ -26,21 +26,21 @@ static SEALED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [STATE_FILE, JOURNAL_FILE].map(|name| fs::read(dir.path().join(name)).unwrap())
 });
 
-pub fn unsealed(input: &[u8]) -> bool {
-    read(&changed(UNSEALED, input), &[])
+pub fn without_trailers(input: &[u8]) -> bool {
+    read(&changed(WITHOUT_TRAILERS, input), &[])
 }
 
 /// The checksums are corrected, unless the length of the input is odd.
-pub fn sealed(input: &[u8]) -> bool {
-    let mut both = changed(&SEALED.concat(), input);
-    let (database, frames) = both.split_at_mut(SEALED[0].len());
+pub fn with_trailer(input: &[u8]) -> bool {
+    let mut both = changed(&TRAILERED.concat(), input);
+    let (database, frames) = both.split_at_mut(TRAILERED[0].len());
     if input.len().is_multiple_of(2) {
-        database.as_chunks_mut().0.iter_mut().zip(1..).for_each(|(page, number)| reseal(page, number));
+        database.as_chunks_mut().0.iter_mut().zip(1..).for_each(|(page, number)| renew_trailer(page, number));
         let mut sums = checksum([0; 2], &frames[..24]);
         frames[24..HEADER].copy_from_slice(sums.map(u32::to_be_bytes).as_flattened());
         for frame in frames[HEADER..].as_chunks_mut::<FRAME>().0 {
             let (header, page) = frame.split_last_chunk_mut().unwrap();
-            reseal(page, number(header, 0));
+            renew_trailer(page, number(header, 0));
             sums = checksum(checksum(sums, &header[..8]), page);
             header[16..FRAME_HEADER].copy_from_slice(sums.map(u32::to_be_bytes).as_flattened());
         }
@@ -48,8 +48,8 @@ pub fn sealed(input: &[u8]) -> bool {
     read(database, frames)
 }
 
-fn reseal(page: &mut [u8; PAGE], number: u32) {
-    *page = Seal::unverified(page).put_on(page, number);
+fn renew_trailer(page: &mut [u8; PAGE], number: u32) {
+    *page = Trailer::unverified(page).put_on(page, number);
 }
 
 /// A whole database is too long for an input. So the input lists changes: three bytes for a position, and its new byte.

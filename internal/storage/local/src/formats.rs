@@ -1,6 +1,4 @@
-//! The readers and writers of the files in a data directory, for `ottla-storage-tools`. `docs/internals/formats/` describes the files.
-//!
-//! The tools use the broker's own code, so both agree on what is intact. Nothing here reaches a running store.
+//! The parts of recovery and of writing that `ottla-storage-tools` uses too. Nothing here reaches a running store.
 
 pub use crate::{
     log::{Epochs, LogView, read_sealed},

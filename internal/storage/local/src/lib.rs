@@ -1,28 +1,21 @@
-//! Storage on local disk: one write-ahead log (WAL) for all partitions, segments in Kafka's formats, and a
-//! SQLite database for topics, groups and committed offsets.
+//! The running store of one broker: a write-ahead log (WAL) for all partitions, and segments in Kafka's formats.
+//! `ottla-storage-files` has the formats, and `ottla-storage-state` has topics and groups. `docs/internals/storage.md` shows the way of a record.
 //!
-//! The path of a batch:
-//! 1. A network thread copies it into the arena (`arena`, `wal::intake`).
-//! 2. The WAL thread assigns its offset and writes it to the disk, together with all other waiting batches
-//!    (`wal::writer`). From then on it is readable from memory (`log`).
-//! 3. The flusher writes it into a segment (`flusher`, `segment`). Under heavy load, it first stays in a `sealed` file.
-//! 4. The keeper writes a checkpoint (`keeper`, `checkpoint`), and the WAL file can be reused.
-//!
-//! After a crash, `recovery` restores the logs from the checkpoint, the segments and the WAL. It tells a torn
-//! write from damage by a `watermark`. While the broker runs, `scrub` searches for damage.
-//!
-//! `ottla-storage-tools` inspects, repairs, copies and imports data directories through [`formats`].
-//!
-//! Modules:
-//! - `store` opens the logs and starts their threads. `state` is the database, and `listing_stores` copies its
-//!   topics into the `topic_list`.
-//! - `retention` deletes old records, `cleaner` compacts logs, and `space` handles a full disk.
-//! - `remover` deletes files. `retention_queue` has the work for `retention`.
-//! - A `log` reads from `segment` and `wal_files`, and reports to `known_damage`.
-//! - `capture` serves the copy in a bucket, and `uncopied` tracks the changes that this copy lacks.
-//! - `remote` has the files that are only in the bucket, and `remote_access` says which threads may read them.
-//! - All background work gives way to commits at the `gate`.
-//! - `disk` and `system` make the system calls.
+//! | folder | contents; each imports only those above it |
+//! |---|---|
+//! | `schedule` | the gate, at which background I/O gives way to commits |
+//! | `space` | the reserve. `plan.rs` says what happens as the disk fills |
+//! | `wal` | the memory for new batches, the ring of WAL files, and the sealed files with unsorted records |
+//! | `segment` | open segments, and the cache of their files |
+//! | `log` | a partition's state and its reads. `lease.rs` says who may replace a segment |
+//! | `work_queues` | the work that threads leave for each other |
+//! | `flush` | moves batches into segments, or postpones and sorts them |
+//! | `commit` | assigns offsets, and makes batches durable |
+//! | `bucket` | reads, evicts and downloads remote files, and heals damage |
+//! | `maintenance` | retention, compaction, scrubbing, and the removal of files |
+//! | `checkpoint` | writes checkpoints. `mod.rs` says when a WAL file may be reused |
+//! | `recovery` | restores the logs at a start |
+//! | `store` | starts and stops the parts, implements `Storage`, and serves the continuous backup |
 
 pub mod bucket;
 mod checkpoint;

@@ -24,7 +24,7 @@ fn open(disk: &SimDisk, options: &Options) -> Store {
     Store::on(Arc::new(disk.clone()), Path::new("/data"), &known, options).unwrap()
 }
 
-/// The file with the first record. The keeper writes zeros to others meanwhile.
+/// The file with the first record. The checkpointer writes zeros to others meanwhile.
 fn active_wal(disk: &SimDisk) -> PathBuf {
     let is_record =
         |op: &Op| matches!(op, Op::Write { data: Data::Bytes(bytes), .. } if bytes.starts_with(b"OTTLAREC"));

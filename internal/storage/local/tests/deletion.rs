@@ -142,7 +142,7 @@ async fn names_log_start(is_deleted: bool) -> bool {
     let under_way = store.start(&other, batch("under way", 1));
     assert!(within(PATIENCE, async || disk.holds_a_write()).await);
     clock.advance(retention);
-    // The keeper requests the log start in one of its next rounds. Nothing shows this from outside.
+    // The checkpointer requests the log start in one of its next rounds. Nothing shows this from outside.
     settle().await;
     let deleted = is_deleted.then(|| store.store.delete_log(&log));
     disk.release_writes();

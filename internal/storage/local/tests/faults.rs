@@ -188,8 +188,9 @@ fn a_thread_that_panics_stops_the_store_and_leaves_nobody_waiting() {
         }
         let fault = seen.faults.first().expect("a panic is a fault");
         assert!(fault.contains("has panicked: injected panic"), "{fault}");
-        threads
-            .extend(["wal", "flusher", "keeper", "remover"].into_iter().filter(|name| fault.contains(name)));
+        threads.extend(
+            ["wal", "flusher", "checkpointer", "remover"].into_iter().filter(|name| fault.contains(name)),
+        );
         if threads.len() >= enough_threads {
             break;
         }
@@ -276,7 +277,7 @@ fn fail_with_sealed_files(sorting: Sorting) {
             }
         }
     }
-    // A single run may end before the keeper has sealed anything.
+    // A single run may end before the checkpointer has sealed anything.
     assert!(sealing_runs > runs / 4, "only {sealing_runs} of {runs} runs have sealed files");
 }
 
@@ -466,7 +467,7 @@ fn what_waits_for_time_waits_for_the_injected_clock() {
             within(PATIENCE, async || disk.list(&dir.join("3")).is_ok() && disk.list(&dir.join("4")).is_ok())
                 .await
         );
-        // A deletion shows that the keeper has run a round. It must not have done the periodic tasks, because
+        // A deletion shows that the checkpointer has run a round. It must not have done the periodic tasks, because
         // their time has not come.
         store.delete(&doomed).await;
         assert!(within(PATIENCE, async || disk.list(&dir.join("4")).is_err()).await);

@@ -10,8 +10,8 @@ mod topic_list;
 pub use self::{
     database::{
         AdoptedState, AdoptingDb, CommittedPages, DiskReserve, FRAME, FRAME_HEADER, FoundTopics,
-        GroupOffsets, GroupPart, HEADER, PAGE, PLACEHOLDER, ReadOnlyStateDb, Seal, StateCopy, StateDb,
-        StateError, StateProblem, TransactionPart, check_database, checksum, edit, handle_bus_errors,
+        GroupOffsets, GroupPart, HEADER, PAGE, PLACEHOLDER, ReadOnlyStateDb, StateCopy, StateDb, StateError,
+        StateProblem, Trailer, TransactionPart, check_database, checksum, edit, handle_bus_errors,
         move_to_repeat, number, unusable, write_topic_list,
     },
     salvage::{FoundLogs, Salvage},

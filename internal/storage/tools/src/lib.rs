@@ -8,7 +8,7 @@
 //! | [`offline`] | adds whole logs for an import, and reads them for an export |
 //! | `idle_state` | changes users while no broker runs |
 //!
-//! They read and write through [`ottla_storage_local::formats::formats`]. Most of their tests need a running store too, and are in
+//! They read and write through the broker's own code. Most of their tests need a running store too, and are in
 //! `internal/storage/local/tests`.
 
 mod backup;

@@ -9,15 +9,15 @@ use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 
 use super::{
-    digest::Seal,
+    digest::Digest,
     walk::{Found, Walk},
 };
 use crate::disk::read_around_bad_blocks;
 
-/// The version without a seal, and the one with it.
-const UNSEALED: u32 = 1;
-const SEALED: u32 = 2;
-/// Length of a file with a seal in bytes.
+/// The version without a digest, and the one with it.
+const WITHOUT_DIGEST: u32 = 1;
+const WITH_DIGEST: u32 = 2;
+/// Length of a file with a digest in bytes.
 const LEN_MAX: usize = 72;
 
 /// The compaction state of a segment.
@@ -34,18 +34,18 @@ pub struct Cleaned {
     /// When the first of its tombstones or markers may go.
     pub horizon: Option<TimestampMs>,
     /// Missing after a repair, and in the files of releases up to 0.3.
-    pub seal: Option<Seal>,
+    pub digest: Option<Digest>,
 }
 
 impl Cleaned {
     /// The state that is safe to assume if the file is damaged. The next cleaning replaces it.
     pub fn unknown(base: Offset, end: Offset) -> Self {
-        Self { end, records_end: end, clean_end: base, time: TimestampMs::NONE, horizon: None, seal: None }
+        Self { end, records_end: end, clean_end: base, time: TimestampMs::NONE, horizon: None, digest: None }
     }
 
     /// The content of the file.
     pub fn encode(&self) -> Vec<u8> {
-        let version = if self.seal.is_some() { SEALED } else { UNSEALED };
+        let version = if self.digest.is_some() { WITH_DIGEST } else { WITHOUT_DIGEST };
         let mut bytes = version.to_le_bytes().to_vec();
         for number in [
             self.end.0,
@@ -56,11 +56,11 @@ impl Cleaned {
         ] {
             bytes.put_i64_le(number);
         }
-        if let Some(seal) = self.seal {
-            bytes.put_u64_le(seal.len);
-            bytes.put_i64_le(seal.first_batch.0);
-            bytes.put_u32_le(seal.entries);
-            bytes.put_u32_le(seal.index_crc);
+        if let Some(digest) = self.digest {
+            bytes.put_u64_le(digest.len);
+            bytes.put_i64_le(digest.first_batch.0);
+            bytes.put_u32_le(digest.entries);
+            bytes.put_u32_le(digest.index_crc);
         }
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         bytes
@@ -84,7 +84,7 @@ impl Cleaned {
             clean_end: Offset(next()),
             time: TimestampMs(next()),
             horizon: Some(TimestampMs(next())).filter(|time| *time != TimestampMs::NONE),
-            seal: (version == SEALED).then(|| Seal {
+            digest: (version == WITH_DIGEST).then(|| Digest {
                 len: numbers.get_u64_le(),
                 first_batch: Offset(numbers.get_i64_le()),
                 entries: numbers.get_u32_le(),
@@ -94,9 +94,9 @@ impl Cleaned {
         Ok(bytes.starts_with(&cleaned.encode()).then_some(cleaned))
     }
 
-    /// The seal, unless the next segment is known to begin at another `end`. A start ignores such a file.
-    pub fn seal_for(&self, end: Option<Offset>) -> Option<Seal> {
-        self.seal.filter(|_| end.is_none_or(|end| end == self.end))
+    /// The digest, unless the next segment is known to begin at another `end`. A start ignores such a file.
+    pub fn digest_for(&self, end: Option<Offset>) -> Option<Digest> {
+        self.digest.filter(|_| end.is_none_or(|end| end == self.end))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Proves the offsets of the batches in a cleaned segment.
 //!
 //! No CRC covers the base offset of a batch, and in a cleaned segment a wrong one looks like a gap. So the `.index` of such a
-//! segment lists every batch, and the seal in its `.cleaned` file has the CRC of that index. If a batch and the index disagree,
+//! segment lists every batch, and the digest in its `.cleaned` file has the CRC of that index. If a batch and the index disagree,
 //! the CRC decides which of them is damaged.
 
 use std::{io, sync::Arc};
@@ -18,7 +18,7 @@ pub const UNLISTED: &str = "a batch differs in its offsets or its length from th
 
 /// A digest of the positions and offsets of a segment's batches.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Seal {
+pub struct Digest {
     /// Length of the `.log` file in bytes.
     pub len: u64,
     /// The last offset of the first batch, which has no index entry.
@@ -29,8 +29,8 @@ pub struct Seal {
     pub index_crc: u32,
 }
 
-impl Seal {
-    /// The seal of no batches.
+impl Digest {
+    /// The digest of no batches.
     pub const EMPTY: Self = Self { len: 0, first_batch: Offset::ZERO, entries: 0, index_crc: 0 };
 
     /// Adds the batch at position `at` of the segment at `base`. Returns its index entry.
@@ -65,12 +65,12 @@ impl ListedBatch {
     }
 }
 
-/// The batches that compaction has written into a segment. Without a seal, the list knows nothing.
+/// The batches that compaction has written into a segment. Without a digest, the list knows nothing.
 pub struct BatchList {
     base: Offset,
-    seal: Seal,
+    digest: Digest,
     index: Option<Arc<dyn DiskFile>>,
-    /// Whether the index matches the seal, once that is known.
+    /// Whether the index matches the digest, once that is known.
     is_intact: Option<bool>,
     /// The number of the batch after the one that was last looked up.
     next: u64,
@@ -81,11 +81,11 @@ pub struct BatchList {
 
 impl BatchList {
     /// `index` is the `.index` of the segment at `base`, unless it is missing.
-    pub fn new(base: Offset, seal: Option<Seal>, index: Option<Arc<dyn DiskFile>>) -> Self {
-        let is_intact = seal.is_none().then_some(false);
+    pub fn new(base: Offset, digest: Option<Digest>, index: Option<Arc<dyn DiskFile>>) -> Self {
+        let is_intact = digest.is_none().then_some(false);
         Self {
             base,
-            seal: seal.unwrap_or(Seal::EMPTY),
+            digest: digest.unwrap_or(Digest::EMPTY),
             index,
             is_intact,
             next: 0,
@@ -107,41 +107,41 @@ impl BatchList {
         Ok(if self.is_intact()? { Some(self.find(last)? == batch) } else { None })
     }
 
-    /// Whether the index matches the seal. The first call reads all of it.
+    /// Whether the index matches the digest. The first call reads all of it.
     pub fn is_intact(&mut self) -> io::Result<bool> {
         if let Some(known) = self.is_intact {
             return Ok(known);
         }
         let (mut at, mut crc) = (0, 0);
-        while at < self.seal.index_len() && self.load(at)? > 0 {
+        while at < self.digest.index_len() && self.load(at)? > 0 {
             crc = crc32c::crc32c_append(crc, &self.page);
             at += self.page.len() as u64;
         }
-        Ok(*self.is_intact.insert((at, crc) == (self.seal.index_len(), self.seal.index_crc)))
+        Ok(*self.is_intact.insert((at, crc) == (self.digest.index_len(), self.digest.index_crc)))
     }
 
-    /// Whether the index has turned out not to match the seal.
+    /// Whether the index has turned out not to match the digest.
     pub fn is_wrong(&self) -> bool {
-        self.is_intact == Some(false) && self.seal != Seal::EMPTY
+        self.is_intact == Some(false) && self.digest != Digest::EMPTY
     }
 
     /// The first batch that ends at `offset` or later.
     pub fn find(&mut self, offset: Offset) -> io::Result<Option<ListedBatch>> {
-        if offset <= self.seal.first_batch {
+        if offset <= self.digest.first_batch {
             return self.batch(0);
         }
         let read = |buf: &mut [u8], at| read_index(self.index.as_deref(), buf, at);
-        let before = entries_before(read, self.seal.index_len(), self.base, offset.plus(-1), u64::MAX)?;
+        let before = entries_before(read, self.digest.index_len(), self.base, offset.plus(-1), u64::MAX)?;
         self.batch(before + 1)
     }
 
     fn batch(&mut self, number: u64) -> io::Result<Option<ListedBatch>> {
         self.next = number + 1;
         let start = match number.checked_sub(1) {
-            None => Some((self.seal.first_batch, 0)),
+            None => Some((self.digest.first_batch, 0)),
             Some(entry) => self.entry(entry)?,
         };
-        let end = self.entry(number)?.map_or(self.seal.len, |(_, at)| at);
+        let end = self.entry(number)?.map_or(self.digest.len, |(_, at)| at);
         Ok(start.map(|(last_offset, at)| ListedBatch { at, end, last_offset }))
     }
 
@@ -156,7 +156,7 @@ impl BatchList {
 
     /// Reads the page at a position, and returns its length.
     fn load(&mut self, at: u64) -> io::Result<usize> {
-        let len = self.seal.index_len().saturating_sub(at).min((PAGE_ENTRIES * OFFSET_ENTRY) as u64);
+        let len = self.digest.index_len().saturating_sub(at).min((PAGE_ENTRIES * OFFSET_ENTRY) as u64);
         resize_zeroed(&mut self.page, len as usize);
         let read = read_index(self.index.as_deref(), &mut self.page, at)?;
         self.page.truncate(read);

@@ -12,7 +12,7 @@ mod walk;
 pub use self::{
     active::{ActiveSegment, IndexedBatch, SegmentEnd, add_batch, add_time_entry},
     cleaned::{Cleaned, has_gap},
-    digest::{BatchList, ListedBatch, Seal, UNLISTED},
+    digest::{BatchList, Digest, ListedBatch, UNLISTED},
     index::{OFFSET_ENTRY, TIME_ENTRY, entries_before, read_offset_entry, read_time_entry},
     names::{Part, committed_base, file_name, is_temporary, parse_dir_name, parse_name},
     txn_index::{MARKER_MAX, TXN_ENTRY, TxnIndex, entries},

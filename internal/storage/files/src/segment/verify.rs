@@ -7,7 +7,7 @@ use ottla_storage::{BLOCK, DiskFile, LogSettings};
 
 use super::{
     cleaned::has_gap,
-    digest::{BatchList, Seal},
+    digest::{BatchList, Digest},
     index::{OFFSET_ENTRY, TIME_ENTRY, entries_before, read_offset_entry, read_time_entry},
     names::Part,
     walk::{Fault, Found, Walk, crc_matches},
@@ -66,7 +66,7 @@ pub struct SegmentToVerify {
     pub is_closed: bool,
     /// Whether it is known that compaction has written it.
     pub is_cleaned: bool,
-    pub seal: Option<Seal>,
+    pub digest: Option<Digest>,
     /// The `.log`, `.index` and `.timeindex`. Any file with a length of 0 can stand for a missing index.
     pub files: [Arc<dyn DiskFile>; 3],
     /// How many bytes of each file are valid.
@@ -93,13 +93,13 @@ impl SegmentToVerify {
             (self, &self.files);
         let mut offsets = IndexChecker::<OFFSET_ENTRY>::new(index.as_ref(), index_len, Part::Index);
         let mut stamps = IndexChecker::<TIME_ENTRY>::new(times.as_ref(), times_len, Part::TimeIndex);
-        let mut list = BatchList::new(base, self.seal, Some(index.clone()));
+        let mut list = BatchList::new(base, self.digest, Some(index.clone()));
         if !list.is_intact()? && list.is_wrong() {
             offsets.fault = Some("it does not match the CRC in the `.cleaned` file");
         }
         let mut walk = Walk::new(log.as_ref(), len, Some(base)).with_gaps(self.is_cleaned).with_list(list);
         let mut uncleaned_end = end.filter(|_| !self.is_cleaned);
-        let (mut batches, mut seal, mut newest, mut is_whole) = (0, Seal::EMPTY, TimestampMs::NONE, true);
+        let (mut batches, mut digest, mut newest, mut is_whole) = (0, Digest::EMPTY, TimestampMs::NONE, true);
         let mut indexed_newest = TimestampMs::NONE;
         // The offsets after the last intact batch, and after the one before it.
         let (mut next, mut earlier) = (base, base);
@@ -135,7 +135,7 @@ impl SegmentToVerify {
                         if let Some(fault) = pending.take() {
                             report(lost(fault, next..header.base_offset));
                         }
-                        seal.add(base, at, &header);
+                        digest.add(base, at, &header);
                         (earlier, next, newest) =
                             (next, header.next_offset(), newest.max(header.max_timestamp));
                         if at > 0 && offsets.last == at {
@@ -156,7 +156,7 @@ impl SegmentToVerify {
             || (end != next).then(|| (len, format!("it ends at offset {next}, but {end} was expected")));
         if let Some(fault) = pending.or_else(wrong_end) {
             report(lost(fault, if next > end { earlier..end } else { next..end }));
-        } else if is_whole && self.seal.is_some_and(|stored| stored != seal) {
+        } else if is_whole && self.digest.is_some_and(|stored| stored != digest) {
             offsets.fault = None;
             report(self.wrong_state("it belongs to another version of its segment"));
         }

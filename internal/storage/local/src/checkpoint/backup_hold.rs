@@ -1,6 +1,6 @@
 //! Keeps the WAL files that checkpoints release while a backup copies them.
 //!
-//! The backup locks the directory `wal/` and then reads the checkpoint. The keeper writes a checkpoint and then looks for that lock.
+//! The backup locks the directory `wal/` and then reads the checkpoint. The checkpointer writes a checkpoint and then looks for that lock.
 //! So the files of the backup's checkpoint stay. Producers never wait for a backup: the files go when space is short.
 
 use std::{

@@ -19,7 +19,7 @@ const EXPIRE_INTERVAL: Duration = Duration::from_secs(60);
 const IDLE_ARENA: usize = 2 << 20;
 
 /// Memory that needs regular care.
-pub(crate) struct MemoryKeeper {
+pub(crate) struct MemoryTrimmer {
     arena: Arena,
     inbox: Arc<WalInbox>,
     producer_max_age_ms: Arc<AtomicI64>,
@@ -27,7 +27,7 @@ pub(crate) struct MemoryKeeper {
     last_busy: Duration,
 }
 
-impl MemoryKeeper {
+impl MemoryTrimmer {
     /// Expires producers that were silent for longer than `producer_max_age_ms`.
     pub(crate) fn new(arena: Arena, inbox: Arc<WalInbox>, producer_max_age_ms: Arc<AtomicI64>) -> Self {
         let (last_expiry, last_busy) = (Duration::ZERO, Duration::ZERO);

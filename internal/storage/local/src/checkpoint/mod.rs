@@ -1,10 +1,10 @@
-//! The keeper: prepares WAL files, and writes checkpoints so that used WAL files become free. It also tells
+//! The checkpointer: prepares WAL files, and writes checkpoints so that used WAL files become free. It also tells
 //! other threads when they have work: retention, which deletes old records, and the WAL thread, which expires
 //! producers.
 //!
 //! # When a WAL file may be reused
 //!
-//! All of these must hold. [`Keeper::checkpoint`] frees the file, and the ring then waits for its last `Arc`.
+//! All of these must hold. [`Checkpointer::checkpoint`] frees the file, and the ring then waits for its last `Arc`.
 //!
 //! 1. A newer file is active.
 //! 2. Each of its batches is in a synced segment, or deleted. A file that still has postponed batches is sealed instead, and leaves
@@ -16,12 +16,12 @@
 //! A free file of unusual length is deleted instead.
 
 mod backup_hold;
-mod checkpoint_schedule;
-mod checkpoint_writer;
 mod deleted_logs;
 mod memory;
+mod schedule;
 mod sealing;
 mod segment_sync;
+mod writer;
 
 use std::{
     io,
@@ -42,8 +42,8 @@ use ottla_storage_files::{causes::DISK_UNRELIABLE, data_dir::ClockFile, disk::is
 
 pub use self::deleted_logs::GoneHandler;
 pub(crate) use self::{
-    backup_hold::BackupHold, checkpoint_schedule::CheckpointSchedule, checkpoint_writer::CheckpointWriter,
-    deleted_logs::DeletedLogs, memory::MemoryKeeper,
+    backup_hold::BackupHold, deleted_logs::DeletedLogs, memory::MemoryTrimmer, schedule::CheckpointSchedule,
+    writer::CheckpointWriter,
 };
 use crate::{
     commit::{Control, DurableEnd, WalInbox},
@@ -54,15 +54,15 @@ use crate::{
     work_queues::{RetentionSchedule, WorkQueues},
 };
 
-/// How long the keeper sleeps if nothing wakes it.
+/// How long the checkpointer sleeps if nothing wakes it.
 const TICK: Duration = Duration::from_millis(50);
 /// The same for its helper during a checkpoint.
 const GROWTH_TICK: Duration = Duration::from_millis(2);
 /// How long records stay unsynced with `durability = "os"` at most. Linux writes them after this time anyway.
 pub(crate) const WAL_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The keeper thread.
-pub(crate) struct Keeper {
+/// The checkpointer thread.
+pub(crate) struct Checkpointer {
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) queues: Arc<WorkQueues>,
     pub(crate) ring: Arc<Ring>,
@@ -71,14 +71,14 @@ pub(crate) struct Keeper {
     pub(crate) clock_file: Option<ClockFile>,
     pub(crate) faults: Faults,
     pub(crate) conditions: Conditions,
-    /// Set when the keeper must write the last checkpoint and end.
+    /// Set when the checkpointer must write the last checkpoint and end.
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) schedule: CheckpointSchedule,
     pub(crate) writer: CheckpointWriter,
     pub(crate) retention_schedule: RetentionSchedule,
     pub(crate) deleted_logs: DeletedLogs,
     pub(crate) backup_hold: BackupHold,
-    pub(crate) memory: MemoryKeeper,
+    pub(crate) memory: MemoryTrimmer,
     pub(crate) durable_end: Arc<DurableEnd>,
     /// When the WAL thread must next sync a buffered file.
     pub(crate) wal_sync_due: Duration,
@@ -87,7 +87,7 @@ pub(crate) struct Keeper {
     pub(crate) seals_all: bool,
 }
 
-impl Keeper {
+impl Checkpointer {
     /// Runs until it is told to stop, or until the disk fails.
     pub(crate) fn run(mut self) {
         loop {
@@ -259,7 +259,7 @@ impl Keeper {
         // The ring grows until the checkpoint is complete, and its zeros cost more than these small writes.
         let backlog = || ring.backlog().max(Backlog::HIGH);
         let written = thread::scope(|scope| {
-            let growing = thread::Builder::new().name("keeper".into()).spawn_scoped(scope, || {
+            let growing = thread::Builder::new().name("checkpointer".into()).spawn_scoped(scope, || {
                 while !is_done.load(Ordering::Acquire) && !ring.is_stopped() {
                     ring.grow(None)?;
                     ring.wait(GROWTH_TICK);
@@ -314,9 +314,9 @@ mod tests {
 
     const ROOT: &str = "/data";
 
-    /// Creates a keeper for an empty data directory, without the other threads. `checkpoints` and `retention`
+    /// Creates a checkpointer for an empty data directory, without the other threads. `checkpoints` and `retention`
     /// are the intervals of these tasks.
-    fn keeper(disk: Arc<dyn Disk>, checkpoints: Duration, retention: Duration) -> Keeper {
+    fn checkpointer(disk: Arc<dyn Disk>, checkpoints: Duration, retention: Duration) -> Checkpointer {
         let root = Path::new(ROOT);
         for dir in ["logs", "wal", "checkpoint"] {
             disk.create_dir(&root.join(dir)).unwrap();
@@ -328,10 +328,10 @@ mod tests {
             root.join("wal"),
             Arc::new(SeededRandom::new(1)),
             RingLengths { file_len: FILE_LEN, max_bytes: 0 },
-            inbox.doorbell.clone(),
+            inbox.wakeup.clone(),
             (Vec::new(), Vec::new()),
         );
-        Keeper {
+        Checkpointer {
             files: files.clone(),
             queues: queues.clone(),
             durable_end: Arc::new(DurableEnd::open(disk.clone(), root, 0).unwrap()),
@@ -360,17 +360,21 @@ mod tests {
             },
             retention_schedule: RetentionSchedule::new(retention, false),
             deleted_logs: DeletedLogs::new([], 0, Box::new(|_| {})),
-            memory: MemoryKeeper::new(Arena::new(1 << 20), inbox.clone(), Arc::new(AtomicI64::new(i64::MAX))),
+            memory: MemoryTrimmer::new(
+                Arena::new(1 << 20),
+                inbox.clone(),
+                Arc::new(AtomicI64::new(i64::MAX)),
+            ),
             inbox,
         }
     }
 
-    /// On a full disk with two WAL files in use, a log start needs a third file. The keeper must free one, or
+    /// On a full disk with two WAL files in use, a log start needs a third file. The checkpointer must free one, or
     /// retention can free nothing.
     #[test]
     fn a_full_disk_has_older_wal_files_used_again() {
         let disk = SimDisk::recording(Path::new(ROOT));
-        let mut keeper = keeper(Arc::new(disk.clone()), Duration::ZERO, Duration::ZERO);
+        let mut checkpointer = checkpointer(Arc::new(disk.clone()), Duration::ZERO, Duration::ZERO);
         let wal = Path::new(ROOT).join("wal");
         let in_use = |sequence| {
             let file = disk.open(&wal::path(&wal, sequence), Access::CreateNew, FileKind::Durable).unwrap();
@@ -378,7 +382,7 @@ mod tests {
                 FileHeader { sequence, salt: 0, file_len: FILE_LEN, first_lsn: 1, ..FileHeader::default() };
             Arc::new(WalFile { file, header, number: sequence })
         };
-        keeper.ring = Arc::new(Ring::new(
+        checkpointer.ring = Arc::new(Ring::new(
             Arc::new(FailingDisk::new(Arc::new(disk.clone()), Failure::Full(u64::MAX), 0)),
             wal.clone(),
             Arc::new(SeededRandom::new(1)),
@@ -389,16 +393,16 @@ mod tests {
         let flusher = Flusher {
             gate: Arc::default(),
             clock: Arc::new(ManualClock::at(0)),
-            queues: keeper.queues.clone(),
+            queues: checkpointer.queues.clone(),
             arena: Arena::new(1 << 20),
-            ring: keeper.ring.clone(),
-            faults: keeper.faults.clone(),
+            ring: checkpointer.ring.clone(),
+            faults: checkpointer.faults.clone(),
             full_disk_pause: Duration::ZERO,
             run_bytes: 1,
             writers: Vec::new(),
             sorter: Sorter::new(
-                keeper.files.clone(),
-                keeper.ring.clone(),
+                checkpointer.files.clone(),
+                checkpointer.ring.clone(),
                 Arc::new(SeededRandom::new(1)),
                 Default::default(),
             ),
@@ -406,15 +410,15 @@ mod tests {
         thread::scope(|scope| {
             scope.spawn(|| flusher.run());
             for _ in 0..100 {
-                keeper.tick().unwrap();
-                if keeper.ring.pressure().spares > 0 {
+                checkpointer.tick().unwrap();
+                if checkpointer.ring.pressure().spares > 0 {
                     break;
                 }
-                keeper.ring.wait(TICK);
+                checkpointer.ring.wait(TICK);
             }
-            keeper.queues.flush.stop();
+            checkpointer.queues.flush.stop();
         });
-        let pressure = keeper.ring.pressure();
+        let pressure = checkpointer.ring.pressure();
         assert_eq!((pressure.live_files, pressure.spares), (1, 1));
     }
 
@@ -425,13 +429,13 @@ mod tests {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk), Failure::Full(u64::MAX), u64::MAX);
         let (checkpoints, retention) = (Duration::from_secs(1), Duration::from_secs(300));
-        let mut keeper = keeper(Arc::new(failing.clone()), checkpoints, retention);
-        keeper.schedule.request(0);
+        let mut checkpointer = checkpointer(Arc::new(failing.clone()), checkpoints, retention);
+        checkpointer.schedule.request(0);
         failing.fail_from_now();
-        assert!(is_full(&keeper.tick().unwrap_err()));
-        assert!(keeper.queues.retention.has_work(), "retention was not asked for room");
+        assert!(is_full(&checkpointer.tick().unwrap_err()));
+        assert!(checkpointer.queues.retention.has_work(), "retention was not asked for room");
         let before = failing.operations();
-        keeper.tick().unwrap();
+        checkpointer.tick().unwrap();
         assert_eq!(failing.operations(), before, "the checkpoint was tried again at once");
     }
 }

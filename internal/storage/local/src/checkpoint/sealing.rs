@@ -6,7 +6,7 @@ use ottla_lean::{LeanSort, SortedMap};
 use ottla_storage::{IoPermission, Log};
 use ottla_storage_files::sealed::{SealedBatch, SealedFile};
 
-use super::checkpoint_writer::CheckpointWriter;
+use super::writer::CheckpointWriter;
 use crate::log::LocalLog;
 
 impl CheckpointWriter {

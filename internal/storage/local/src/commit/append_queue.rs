@@ -1,8 +1,8 @@
 //! The queues in which network threads leave batches for the next commit.
 //!
-//! Each network thread has its own intake. It copies a batch into the open piece of arena memory and records
-//! the append, both under the intake's lock. A commit takes everything from
-//! all intakes. A piece with its appends is a [`Parcel`].
+//! Each network thread has its own append queue. It copies a batch into the open piece of arena memory and records
+//! the append, both under the append queue's lock. A commit takes everything from
+//! all append queues. A piece with its appends is a [`Chunk`].
 
 use std::{ops::Range, sync::Arc};
 
@@ -20,8 +20,8 @@ use crate::{
     wal::{ARENA_BLOCK, Arena, Piece},
 };
 
-/// A batch of this size gets a parcel of its own, so that it can bypass the WAL without another copy.
-const OWN_PARCEL_BYTES: usize = 128 << 10;
+/// A batch of this size gets a chunk of its own, so that it can bypass the WAL without another copy.
+const OWN_CHUNK_BYTES: usize = 128 << 10;
 
 /// An append that waits for its commit.
 pub(crate) struct Append {
@@ -34,12 +34,12 @@ pub(crate) struct Append {
     pub(crate) stamp: Stamp,
     /// `None` for a view batch.
     pub(crate) ticket: Option<TicketSender>,
-    /// Whether the next append of its parcel is its view batch.
+    /// Whether the next append of its chunk is its view batch.
     pub(crate) has_view_batch: bool,
 }
 
 /// A piece of arena memory, and the batches in it.
-pub(crate) struct Parcel {
+pub(crate) struct Chunk {
     /// Only the used part, rounded up to whole blocks.
     pub(crate) piece: Piece,
     pub(crate) appends: Vec<Append>,
@@ -47,8 +47,8 @@ pub(crate) struct Parcel {
     pub(crate) bypassed: Option<ActiveSegment>,
 }
 
-impl Parcel {
-    /// Creates a parcel of whole batches.
+impl Chunk {
+    /// Creates a chunk of whole batches.
     pub(crate) fn new(piece: Piece, appends: Vec<Append>) -> Self {
         Self { piece, appends, bypassed: None }
     }
@@ -98,21 +98,21 @@ impl Append {
 }
 
 #[derive(Default)]
-struct IntakeBuffer {
+struct QueuedAppends {
     /// The waiting batches that are not announced yet.
     group: Arrivals,
-    full: Vec<Parcel>,
+    full: Vec<Chunk>,
     open: Option<Piece>,
     /// Number of bytes used in `open`.
     used: usize,
     appends: Vec<Append>,
-    /// If the intake is closed: the error for later appends.
+    /// If the append queue is closed: the error for later appends.
     closed: Option<AppendError>,
 }
 
-impl IntakeBuffer {
-    /// Turns the open piece into a parcel. If `keep_rest` is set, the unused part stays open.
-    fn finish_parcel(&mut self, keep_rest: bool) {
+impl QueuedAppends {
+    /// Turns the open piece into a chunk. If `keep_rest` is set, the unused part stays open.
+    fn finish_chunk(&mut self, keep_rest: bool) {
         if self.appends.is_empty() {
             return;
         }
@@ -127,19 +127,19 @@ impl IntakeBuffer {
         self.used = 0;
         let next = Vec::with_capacity(self.appends.len().min(64));
         let appends = std::mem::replace(&mut self.appends, next);
-        self.full.push(Parcel::new(piece, appends));
+        self.full.push(Chunk::new(piece, appends));
     }
 }
 
-/// One network thread's intake.
-pub(crate) struct Intake {
+/// One network thread's append queue.
+pub(crate) struct AppendQueue {
     pub(super) number: usize,
-    buffer: Mutex<IntakeBuffer>,
+    buffer: Mutex<QueuedAppends>,
     deliveries: mpsc::UnboundedSender<Delivery>,
 }
 
-impl Intake {
-    /// Creates the intake with this number, and the receiver of its responses.
+impl AppendQueue {
+    /// Creates the append queue with this number, and the receiver of its responses.
     pub(super) fn new(number: usize) -> (Arc<Self>, DeliveryReceiver) {
         let (deliveries, receiver) = mpsc::unbounded_channel();
         (Arc::new(Self { number, buffer: Mutex::default(), deliveries }), receiver)
@@ -159,11 +159,11 @@ impl Intake {
         if let Some(why) = &buffer.closed {
             return Err(why.clone());
         }
-        if len >= OWN_PARCEL_BYTES {
-            buffer.finish_parcel(true);
+        if len >= OWN_CHUNK_BYTES {
+            buffer.finish_chunk(true);
         }
         if buffer.open.as_ref().is_none_or(|open| open.len() - buffer.used < len) {
-            buffer.finish_parcel(false);
+            buffer.finish_chunk(false);
             buffer.open = Some(arena.piece(len));
             buffer.used = 0;
         }
@@ -198,17 +198,17 @@ impl Intake {
             has_view_batch,
         });
         buffer.appends.extend(view_batch);
-        if len >= OWN_PARCEL_BYTES {
+        if len >= OWN_CHUNK_BYTES {
             // The rest of a large block would keep all of it in use until further batches have filled it.
-            buffer.finish_parcel(len <= ARENA_BLOCK);
+            buffer.finish_chunk(len <= ARENA_BLOCK);
         }
         Ok(buffer.group)
     }
 
-    /// Takes all waiting parcels.
-    pub(crate) fn take(&self, into: &mut impl Extend<Parcel>) {
+    /// Takes all waiting chunks.
+    pub(crate) fn take(&self, into: &mut impl Extend<Chunk>) {
         let mut buffer = self.buffer.lock();
-        buffer.finish_parcel(true);
+        buffer.finish_chunk(true);
         into.extend(buffer.full.drain(..));
         buffer.group = Arrivals::default();
     }
@@ -230,7 +230,7 @@ impl Intake {
         }
     }
 
-    /// Closes the intake. Later appends fail with `why`.
+    /// Closes the append queue. Later appends fail with `why`.
     pub(crate) fn close(&self, why: AppendError) {
         self.buffer.lock().closed = Some(why);
     }

@@ -1,4 +1,4 @@
-//! The appender of a thread. It leaves batches in its intake, and wakes the WAL thread.
+//! The appender of a thread. It leaves batches in its append queue, and wakes the WAL thread.
 
 use std::sync::{
     Arc,
@@ -9,12 +9,12 @@ use async_trait::async_trait;
 use ottla_storage::{AppendError, Appender, BoxFuture, DeliveryReceiver, Log, Produced, Sender, Ticket};
 use tokio::sync::Notify;
 
-use super::{append_queue::Intake, arrivals::Arrivals, inbox::WalInbox};
+use super::{append_queue::AppendQueue, arrivals::Arrivals, inbox::WalInbox};
 use crate::{log::LocalLog, space::Space, wal::Arena};
 
 /// The appender of one network thread.
 pub struct LocalAppender {
-    pub(crate) intake: Arc<Intake>,
+    pub(crate) queue: Arc<AppendQueue>,
     arena: Arena,
     inbox: Arc<WalInbox>,
     task: Arc<TaskSignals>,
@@ -32,7 +32,7 @@ struct TaskSignals {
 
 /// See [`Appender::wake_task`]. It runs after the tasks that were ready before it, so their batches form one group.
 struct WakeTask {
-    intake: Arc<Intake>,
+    queue: Arc<AppendQueue>,
     inbox: Arc<WalInbox>,
     signals: Arc<TaskSignals>,
 }
@@ -42,7 +42,7 @@ impl WakeTask {
         self.signals.is_running.store(true, Ordering::SeqCst);
         loop {
             self.signals.appended.notified().await;
-            let group = self.intake.end_group();
+            let group = self.queue.end_group();
             if group.batches > 0 {
                 self.inbox.announce(group);
             }
@@ -61,8 +61,8 @@ impl LocalAppender {
     /// Creates an appender, and the receiver of its responses.
     pub(crate) fn new(arena: Arena, inbox: Arc<WalInbox>, max_batch: usize) -> (Self, DeliveryReceiver) {
         arena.add_writer();
-        let (intake, receiver) = inbox.add_intake();
-        (Self { intake, arena, inbox, task: Arc::default(), max_batch, space: None }, receiver)
+        let (queue, receiver) = inbox.add_queue();
+        (Self { queue, arena, inbox, task: Arc::default(), max_batch, space: None }, receiver)
     }
 
     /// Makes the appender refuse batches while the disk is full, and after the [deadline](super::deadline).
@@ -100,7 +100,7 @@ impl LocalAppender {
 #[async_trait]
 impl Appender for LocalAppender {
     fn number(&self) -> usize {
-        self.intake.number
+        self.queue.number
     }
 
     async fn ready(&self, bytes: usize) {
@@ -121,7 +121,7 @@ impl Appender for LocalAppender {
             Some(error)
         } else {
             let log: Arc<LocalLog> = log.downcast();
-            let left = self.intake.add(&self.arena, log.clone(), batch, sender);
+            let left = self.queue.add(&self.arena, log.clone(), batch, sender);
             // A batch behind a run must wait for its end, and that wakes the WAL thread anyway.
             if let Ok(group) = left
                 && !log.is_bypassing()
@@ -135,7 +135,7 @@ impl Appender for LocalAppender {
 
     fn wake_task(&self) -> Option<BoxFuture<()>> {
         let task =
-            WakeTask { intake: self.intake.clone(), inbox: self.inbox.clone(), signals: self.task.clone() };
+            WakeTask { queue: self.queue.clone(), inbox: self.inbox.clone(), signals: self.task.clone() };
         Some(Box::pin(task.run()))
     }
 }

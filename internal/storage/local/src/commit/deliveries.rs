@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use ottla_storage::{AppendError, Delivery, Log as _};
 
-use super::append_queue::{Intake, Parcel};
+use super::append_queue::{AppendQueue, Chunk};
 use crate::log::LocalLog;
 
 /// Answers these appends with an error.
-pub(super) fn refuse(intakes: &[Arc<Intake>], parcels: Vec<Parcel>, why: &AppendError) {
-    let mut deliveries = deliveries_for(intakes);
-    for append in parcels.into_iter().flat_map(|parcel| parcel.appends) {
+pub(super) fn refuse(append_queues: &[Arc<AppendQueue>], chunks: Vec<Chunk>, why: &AppendError) {
+    let mut deliveries = deliveries_for(append_queues);
+    for append in chunks.into_iter().flat_map(|chunk| chunk.appends) {
         append.answer(Err(why.clone()), &mut deliveries);
     }
-    deliver(intakes, deliveries);
+    deliver(append_queues, deliveries);
 }
 
 /// Tells the appenders that watch this log that it has changed.
@@ -31,15 +31,15 @@ pub(super) fn notify_watchers(log: &LocalLog, deliveries: &mut [Delivery]) {
 }
 
 /// Creates an empty delivery for each network thread.
-pub(super) fn deliveries_for(intakes: &[Arc<Intake>]) -> Vec<Delivery> {
-    intakes.iter().map(|_| Delivery::default()).collect()
+pub(super) fn deliveries_for(append_queues: &[Arc<AppendQueue>]) -> Vec<Delivery> {
+    append_queues.iter().map(|_| Delivery::default()).collect()
 }
 
 /// Sends the deliveries that are not empty.
-pub(super) fn deliver(intakes: &[Arc<Intake>], deliveries: Vec<Delivery>) {
-    for (intake, delivery) in intakes.iter().zip(deliveries) {
+pub(super) fn deliver(append_queues: &[Arc<AppendQueue>], deliveries: Vec<Delivery>) {
+    for (queue, delivery) in append_queues.iter().zip(deliveries) {
         if !delivery.answers.is_empty() || !delivery.advanced.is_empty() {
-            intake.deliver(delivery);
+            queue.deliver(delivery);
         }
     }
 }

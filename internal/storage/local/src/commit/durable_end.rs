@@ -1,6 +1,6 @@
 //! Keeps the [watermark](ottla_storage_files::watermark) of the WAL up to date.
 //!
-//! The WAL thread writes it after it has answered a commit, unless it did so a moment ago. The keeper writes the value that is
+//! The WAL thread writes it after it has answered a commit, unless it did so a moment ago. The checkpointer writes the value that is
 //! left after a burst of commits, and syncs the file.
 
 use std::{
@@ -63,7 +63,7 @@ impl DurableEnd {
         }
     }
 
-    /// Writes the latest value. Syncs it if that is due, or if the store stops. Only the keeper calls this.
+    /// Writes the latest value. Syncs it if that is due, or if the store stops. Only the checkpointer calls this.
     pub(crate) fn save(&self, now: Duration, is_stopping: bool) -> io::Result<()> {
         let mut written = self.written.lock();
         self.write(&mut written, now)?;

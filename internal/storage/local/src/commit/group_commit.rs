@@ -12,7 +12,7 @@ use ottla_storage_files::{
 use tokio::sync::oneshot;
 
 use super::{
-    append_queue::{Append, Intake, Parcel},
+    append_queue::{Append, AppendQueue, Chunk},
     deliveries::{deliver, deliveries_for, notify_watchers},
     sequencer::{Decision, Placed, Sequencer},
 };
@@ -34,7 +34,7 @@ pub(super) struct NewLogStart {
 
 /// A batch with its place in the current commit.
 struct Placement {
-    parcel: usize,
+    chunk: usize,
     append: Append,
     placed: Placed,
     /// Position of the batch in the record.
@@ -45,10 +45,10 @@ struct Placement {
 
 /// Changes that have their order, but are not durable yet.
 pub(super) struct Commit {
-    intakes: Arc<[Arc<Intake>]>,
+    append_queues: Arc<[Arc<AppendQueue>]>,
     deliveries: Vec<Delivery>,
-    /// The bytes of each parcel, and its field [`Parcel::bypassed`].
-    parcels: Vec<(Bytes, Option<ActiveSegment>)>,
+    /// The bytes of each chunk, and its field [`Chunk::bypassed`].
+    chunks: Vec<(Bytes, Option<ActiveSegment>)>,
     placements: Vec<Placement>,
     log_starts: Vec<NewLogStart>,
 }
@@ -58,23 +58,23 @@ impl Commit {
     pub(super) fn new(
         sequencer: &mut Sequencer,
         now: TimestampMs,
-        intakes: Arc<[Arc<Intake>]>,
-        mut parcels: Vec<Parcel>,
+        append_queues: Arc<[Arc<AppendQueue>]>,
+        mut chunks: Vec<Chunk>,
         mut log_starts: Vec<NewLogStart>,
     ) -> Option<Self> {
-        let mut deliveries = deliveries_for(&intakes);
-        let placements = place(sequencer, now, &mut parcels, &mut deliveries);
+        let mut deliveries = deliveries_for(&append_queues);
+        let placements = place(sequencer, now, &mut chunks, &mut deliveries);
         // The row of a deleted log is removed when no WAL file up to the one active at its deletion is left.
         // So later files must not refer to the log.
         for new in log_starts.extract_if(.., |new| new.log.is_deleted()) {
             let _ = new.done.send(Err(AppendError::Deleted));
         }
         if placements.is_empty() && log_starts.is_empty() {
-            deliver(&intakes, deliveries);
+            deliver(&append_queues, deliveries);
             return None;
         }
-        let parcels = parcels.into_iter().map(|parcel| (parcel.piece.freeze(), parcel.bypassed)).collect();
-        Some(Self { intakes, deliveries, parcels, placements, log_starts })
+        let chunks = chunks.into_iter().map(|chunk| (chunk.piece.freeze(), chunk.bypassed)).collect();
+        Some(Self { append_queues, deliveries, chunks, placements, log_starts })
     }
 
     pub(super) fn batches(&self) -> impl DoubleEndedIterator<Item = (LogId, &BatchHeader)> {
@@ -104,22 +104,22 @@ impl Commit {
         }
         let head = &mut buffer.as_mut_slice()[..head_len];
         head.fill(0);
-        let parcels = if is_packed { &[] } else { &self.parcels[..] };
+        let chunks = if is_packed { &[] } else { &self.chunks[..] };
 
-        let (mut len, mut parcel_starts) = (head.len(), Vec::with_capacity(parcels.len()));
-        for (bytes, _) in parcels {
-            parcel_starts.push(len);
+        let (mut len, mut chunk_starts) = (head.len(), Vec::with_capacity(chunks.len()));
+        for (bytes, _) in chunks {
+            chunk_starts.push(len);
             len += bytes.len();
         }
         let (mut entries, mut packed_end) = (Vec::with_capacity(count), directory_end);
         for placement in &mut self.placements {
-            let stored = &self.parcels[placement.parcel].0[placement.append.at..][..placement.stored_len()];
+            let stored = &self.chunks[placement.chunk].0[placement.append.at..][..placement.stored_len()];
             if is_packed {
                 placement.position = packed_end as u32;
                 head[packed_end..][..stored.len()].copy_from_slice(stored);
                 packed_end += stored.len();
             } else {
-                placement.position = (parcel_starts[placement.parcel] + placement.append.at) as u32;
+                placement.position = (chunk_starts[placement.chunk] + placement.append.at) as u32;
             }
             entries.push(Entry::Append(placement.entry(stored)));
         }
@@ -130,21 +130,21 @@ impl Commit {
         let len = u32::try_from(len).expect("a batch is shorter than 2 GiB");
         let header = RecordHeader { lsn, file_sequence: file.sequence, len, entries: count as u32 };
         header.encode(file.salt, entries.iter(), &mut head[..directory_end]);
-        [IoSlice::new(head)].into_iter().chain(parcels.iter().map(|(bytes, _)| IoSlice::new(bytes))).collect()
+        [IoSlice::new(head)].into_iter().chain(chunks.iter().map(|(bytes, _)| IoSlice::new(bytes))).collect()
     }
 
     /// Makes the durable changes visible to readers, and answers their requests.
     pub(super) fn publish(self, wal: &Arc<WalFile>, record_at: u64, queues: &WorkQueues, now: TimestampMs) {
-        let Self { intakes, mut deliveries, parcels, placements, log_starts } = self;
+        let Self { append_queues, mut deliveries, chunks, placements, log_starts } = self;
         let mut uncopied = queues.uncopied.lock();
         if let Some(changes) = &mut uncopied {
             placements.iter().for_each(|it| changes.note(&it.append.log, it.append.header.length));
             log_starts.iter().for_each(|new| changes.note(&new.log, 0));
         }
         let mut new_bytes = 0;
-        for run in placements.chunk_by(|one, other| one.parcel == other.parcel) {
+        for run in placements.chunk_by(|one, other| one.chunk == other.chunk) {
             let log = &run[0].append.log;
-            let Some(segment) = parcels[run[0].parcel].1 else { continue };
+            let Some(segment) = chunks[run[0].chunk].1 else { continue };
             // The batches were checked when they arrived, so a waiting consumer needs no reader thread.
             if log.watchers() != 0
                 && let Some(active) = log.segment_at(segment.base)
@@ -158,7 +158,7 @@ impl Commit {
             );
             queues.checkpoint.mark_changed(log);
         }
-        for Placement { parcel, append, placed, position, bypassed } in placements {
+        for Placement { chunk, append, placed, position, bypassed } in placements {
             let header = &append.header;
             append.log.traffic().appended(header);
             let log_start = if bypassed.is_none() {
@@ -167,14 +167,14 @@ impl Commit {
                     next: Offset(placed.base.0 + i64::from(header.last_offset_delta) + 1),
                     epoch: placed.epoch,
                     max_timestamp: header.max_timestamp,
-                    bytes: Some(parcels[parcel].0.slice(append.range())),
+                    bytes: Some(chunks[chunk].0.slice(append.range())),
                     wal: wal.clone(),
                     at: record_at + u64::from(position),
                     len: header.length as u32,
                     crc: header.crc,
                 };
                 new_bytes += header.length;
-                let outcome = Outcome::of(header, &parcels[parcel].0[append.at..]);
+                let outcome = Outcome::of(header, &chunks[chunk].0[append.at..]);
                 append.log.state.append(entry, header, outcome, now)
             } else {
                 append.log.bounds().log_start
@@ -197,12 +197,12 @@ impl Commit {
             let _ = done.send(Ok(()));
         }
         drop(uncopied);
-        deliver(&intakes, deliveries);
+        deliver(&append_queues, deliveries);
     }
 
     /// Takes the offsets back, and answers all requests with an error.
     pub(super) fn refuse(self, sequencer: &mut Sequencer, why: &AppendError) {
-        let Self { intakes, mut deliveries, placements, log_starts, .. } = self;
+        let Self { append_queues, mut deliveries, placements, log_starts, .. } = self;
         for placement in placements.into_iter().rev() {
             sequencer.undo(placement.append.log.id(), placement.placed);
             placement.append.answer(Err(why.clone()), &mut deliveries);
@@ -215,7 +215,7 @@ impl Commit {
         for new in log_starts {
             let _ = new.done.send(Err(why.clone()));
         }
-        deliver(&intakes, deliveries);
+        deliver(&append_queues, deliveries);
     }
 }
 
@@ -245,15 +245,15 @@ impl Placement {
 fn place(
     sequencer: &mut Sequencer,
     now: TimestampMs,
-    parcels: &mut [Parcel],
+    chunks: &mut [Chunk],
     deliveries: &mut [Delivery],
 ) -> Vec<Placement> {
-    let mut placements = Vec::with_capacity(parcels.iter().map(|parcel| parcel.appends.len()).sum());
-    for (index, parcel) in parcels.iter_mut().enumerate() {
-        let mut ends = parcel.segment_ends().into_iter();
+    let mut placements = Vec::with_capacity(chunks.iter().map(|chunk| chunk.appends.len()).sum());
+    for (index, chunk) in chunks.iter_mut().enumerate() {
+        let mut ends = chunk.segment_ends().into_iter();
         let through_wal =
-            |append, placed| Placement { parcel: index, append, placed, position: 0, bypassed: None };
-        let mut appends = mem::take(&mut parcel.appends).into_iter();
+            |append, placed| Placement { chunk: index, append, placed, position: 0, bypassed: None };
+        let mut appends = mem::take(&mut chunk.appends).into_iter();
         while let Some(mut append) = appends.next() {
             let (view_batch, end) = (if append.has_view_batch { appends.next() } else { None }, ends.next());
             if append.log.is_deleted()
@@ -271,11 +271,11 @@ fn place(
             }
             match sequencer.append(append.log.id(), &append.header, append.stamp, now) {
                 Ok(Decision::Place(placed)) => {
-                    append.set_place(&mut parcel.piece, placed);
+                    append.set_place(&mut chunk.piece, placed);
                     placements.push(through_wal(append, placed));
                     if let Some(mut view_batch) = view_batch {
                         let placed = sequencer.place(view_batch.log.id(), &view_batch.header, stamp, now);
-                        view_batch.set_place(&mut parcel.piece, placed);
+                        view_batch.set_place(&mut chunk.piece, placed);
                         placements.push(through_wal(view_batch, placed));
                     }
                 }

@@ -1,4 +1,4 @@
-//! The inbox of the WAL thread: the intakes of the network threads, and requests from the other threads.
+//! The inbox of the WAL thread: the append queues of the network threads, and requests from the other threads.
 
 use std::sync::{
     Arc,
@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{
-    append_queue::{Intake, Parcel},
+    append_queue::{AppendQueue, Chunk},
     arrivals::Arrivals,
     deadline::WriteDeadline,
     deliveries::refuse,
-    sequencer::{LogState, Sequencer},
+    sequencer::{ProducerStates, Sequencer},
     spacing::Pause,
 };
-use crate::{log::LocalLog, wal::Doorbell};
+use crate::{log::LocalLog, wal::Wakeup};
 
 /// Requests to the WAL thread, other than appends.
 pub(crate) enum Control {
@@ -29,7 +29,7 @@ pub(crate) enum Control {
     Forget { log: Arc<LocalLog>, done: oneshot::Sender<()> },
     /// Return the state of some of these logs, see [`Sequencer::states`]. It contains exactly what is
     /// durable.
-    States { logs: Vec<LogId>, after: Option<ProducerId>, answer: oneshot::Sender<Vec<LogState>> },
+    States { logs: Vec<LogId>, after: Option<ProducerId>, answer: oneshot::Sender<Vec<ProducerStates>> },
     /// Forget producers that were silent for longer than this.
     ExpireProducers { max_age_ms: i64 },
     /// Continue in the next file, so that the current one can be freed without further appends.
@@ -52,30 +52,30 @@ struct Controls {
 /// The inbox of the WAL thread.
 #[derive(Default)]
 pub(crate) struct WalInbox {
-    intakes: Mutex<Arc<[Arc<Intake>]>>,
+    append_queues: Mutex<Arc<[Arc<AppendQueue>]>>,
     controls: Mutex<Controls>,
-    /// Counts the batches that have arrived since the WAL thread last emptied the intakes.
+    /// Counts the batches that have arrived since the WAL thread last emptied the append queues.
     pub(super) arrivals: Mutex<Arrivals>,
     /// How many batches end the WAL thread's pause. It is 0 outside a pause.
     awaited: AtomicUsize,
-    pub(crate) doorbell: Arc<Doorbell>,
+    pub(crate) wakeup: Arc<Wakeup>,
     /// The batches that an appender or the WAL thread has refused, because the disk was full or the deadline had passed.
     pub(crate) refusals: Arc<Mutex<Refusals>>,
     pub(crate) deadline: WriteDeadline,
 }
 
 impl WalInbox {
-    /// Adds the intake of a network thread. Also returns the receiver of its responses.
-    pub(super) fn add_intake(&self) -> (Arc<Intake>, DeliveryReceiver) {
-        let mut intakes = self.intakes.lock();
-        let (intake, receiver) = Intake::new(intakes.len());
-        *intakes = intakes.iter().chain([&intake]).cloned().collect();
-        (intake, receiver)
+    /// Adds the append queue of a network thread. Also returns the receiver of its responses.
+    pub(super) fn add_queue(&self) -> (Arc<AppendQueue>, DeliveryReceiver) {
+        let mut append_queues = self.append_queues.lock();
+        let (queue, receiver) = AppendQueue::new(append_queues.len());
+        *append_queues = append_queues.iter().chain([&queue]).cloned().collect();
+        (queue, receiver)
     }
 
-    /// The intakes of all network threads.
-    pub(super) fn intakes(&self) -> Arc<[Arc<Intake>]> {
-        self.intakes.lock().clone()
+    /// The append queues of all network threads.
+    pub(super) fn append_queues(&self) -> Arc<[Arc<AppendQueue>]> {
+        self.append_queues.lock().clone()
     }
 
     /// Wakes the WAL thread for new batches, unless it pauses for more of them.
@@ -84,15 +84,14 @@ impl WalInbox {
         arrivals.add(new);
         if arrivals.end_pause(self.awaited.load(Ordering::SeqCst)) {
             drop(arrivals);
-            self.doorbell.ring();
+            self.wakeup.wake();
         }
     }
 
     /// Lets the WAL thread wait for more batches. A request also ends the pause.
     pub(super) fn pause(&self, Pause { batches, time_max }: Pause) {
         self.awaited.store(batches, Ordering::SeqCst);
-        self.doorbell
-            .pause_unless(time_max, || self.has_controls() || self.arrivals.lock().end_pause(batches));
+        self.wakeup.pause_unless(time_max, || self.has_controls() || self.arrivals.lock().end_pause(batches));
         self.awaited.store(0, Ordering::SeqCst);
     }
 
@@ -106,13 +105,13 @@ impl WalInbox {
         let mut controls = self.controls.lock();
         if !controls.closed {
             controls.waiting.push(control);
-            self.doorbell.ring();
+            self.wakeup.wake();
         }
     }
 
     /// Returns the state of some of these logs, see [`Sequencer::states`]. Works even after the WAL thread
     /// has ended.
-    pub(crate) fn states(&self, logs: Vec<LogId>, after: Option<ProducerId>) -> Vec<LogState> {
+    pub(crate) fn states(&self, logs: Vec<LogId>, after: Option<ProducerId>) -> Vec<ProducerStates> {
         let (answer, states) = oneshot::channel();
         self.send(Control::States { logs: logs.clone(), after, answer });
         states.blocking_recv().unwrap_or_else(|_| {
@@ -135,14 +134,14 @@ impl WalInbox {
         self.close(None);
     }
 
-    /// Refuses these parcels, all waiting appends, and all later ones.
-    pub(super) fn refuse_all(&self, mut parcels: Vec<Parcel>, why: &AppendError) {
-        let intakes = self.intakes();
-        for intake in intakes.iter() {
-            intake.close(why.clone());
-            intake.take(&mut parcels);
+    /// Refuses these chunks, all waiting appends, and all later ones.
+    pub(super) fn refuse_all(&self, mut chunks: Vec<Chunk>, why: &AppendError) {
+        let append_queues = self.append_queues();
+        for queue in append_queues.iter() {
+            queue.close(why.clone());
+            queue.take(&mut chunks);
         }
-        refuse(&intakes, parcels, why);
+        refuse(&append_queues, chunks, why);
     }
 
     /// Drops all waiting and later requests. Keeps the final state of the sequencer for
@@ -156,6 +155,6 @@ impl WalInbox {
 
     /// Whether any requests or appends are waiting.
     pub(super) fn has_work(&self) -> bool {
-        self.has_controls() || self.intakes.lock().iter().any(|intake| intake.has_batches())
+        self.has_controls() || self.append_queues.lock().iter().any(|queue| queue.has_batches())
     }
 }

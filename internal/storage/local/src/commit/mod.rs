@@ -1,4 +1,4 @@
-//! The write-ahead log (WAL). There is one for all partitions, and it determines the order of their changes.
+//! The WAL thread and its inputs. It orders the changes of all partitions, and makes them durable together.
 
 mod active_file;
 mod append_queue;

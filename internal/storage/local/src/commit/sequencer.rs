@@ -17,7 +17,7 @@ pub(crate) const SLICE: usize = 1000;
 
 /// The append state of a log, or a slice of it.
 #[derive(Debug)]
-pub(crate) struct LogState {
+pub(crate) struct ProducerStates {
     /// The offset of the next record.
     pub(crate) next: Offset,
     /// The idempotent producers, sorted by id.
@@ -153,15 +153,15 @@ impl Sequencer {
 
     /// Returns the state of as many of these logs as fit into a slice, in order. For the first log, the
     /// producers begin after `after`. Returns at least one state, and only the last one may be incomplete.
-    pub(crate) fn states(&self, logs: &[LogId], after: Option<ProducerId>) -> Vec<LogState> {
-        let mut states: Vec<LogState> = Vec::new();
+    pub(crate) fn states(&self, logs: &[LogId], after: Option<ProducerId>) -> Vec<ProducerStates> {
+        let mut states: Vec<ProducerStates> = Vec::new();
         let (mut left, mut after) = (SLICE, after);
         for &log in logs {
             let producers = self.producers.entries(log, after.take(), left);
             let complete = producers.len() < left;
             left = left.saturating_sub(producers.len() + 1);
             let next = self.next.get(&log).copied().unwrap_or(Offset::ZERO);
-            states.push(LogState { next, producers, complete });
+            states.push(ProducerStates { next, producers, complete });
             if left == 0 {
                 break;
             }

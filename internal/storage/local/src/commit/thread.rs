@@ -51,7 +51,7 @@ fn work(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Result
         } else if stopping && writer.bypass.is_idle() {
             return writer.sync();
         } else {
-            writer.inbox.doorbell.sleep_unless(|| writer.inbox.has_work() || writer.bypass.has_written());
+            writer.inbox.wakeup.sleep_unless(|| writer.inbox.has_work() || writer.bypass.has_written());
         }
     }
 }
@@ -78,18 +78,18 @@ fn commit(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Resu
         Err(NoSpace::DiskFull) => false,
         Err(NoSpace::Failed(error)) => return Err(error),
         Err(NoSpace::Later) => {
-            // Answer control requests meanwhile: the keeper may need one before it can free a file.
-            writer.inbox.doorbell.sleep_unless(|| writer.inbox.has_controls() || !writer.ring.must_wait());
+            // Answer control requests meanwhile: the checkpointer may need one before it can free a file.
+            writer.inbox.wakeup.sleep_unless(|| writer.inbox.has_controls() || !writer.ring.must_wait());
             return Ok(());
         }
     };
-    let (parcels, log_starts) = (Vec::from_iter(writer.backlog.drain(..count)), mem::take(log_starts));
-    let runs = parcels.iter().filter(|parcel| parcel.is_headers()).map(|run| &run.appends[0]);
+    let (chunks, log_starts) = (Vec::from_iter(writer.backlog.drain(..count)), mem::take(log_starts));
+    let runs = chunks.iter().filter(|chunk| chunk.is_headers()).map(|run| &run.appends[0]);
     let runs = Vec::from_iter(runs.map(|append| (append.log.clone(), append.header.base_offset)));
     if has_space {
-        writer.commit(parcels, log_starts)?;
+        writer.commit(chunks, log_starts)?;
     } else {
-        writer.refuse_for_space(parcels, log_starts);
+        writer.refuse_for_space(chunks, log_starts);
     }
     for (log, base) in runs {
         writer.bypass.end_run(&log, log.bounds().high_watermark > base, &mut writer.backlog);
@@ -111,10 +111,10 @@ fn handle_controls(
             Control::Forget { log, done } => {
                 writer.sequencer.forget(log.id());
                 writer.count_producers();
-                let intakes = writer.inbox.intakes();
-                let mut deliveries = deliveries_for(&intakes);
+                let append_queues = writer.inbox.append_queues();
+                let mut deliveries = deliveries_for(&append_queues);
                 notify_watchers(&log, &mut deliveries);
-                deliver(&intakes, deliveries);
+                deliver(&append_queues, deliveries);
                 let _ = done.send(());
             }
             Control::States { logs, after, answer } => {

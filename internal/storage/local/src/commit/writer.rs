@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::{
     active_file::ActiveFile,
-    append_queue::{Intake, Parcel},
+    append_queue::{AppendQueue, Chunk},
     bypass::Bypass,
     deliveries::refuse,
     durable_end::DurableEnd,
@@ -41,8 +41,8 @@ const COMMIT_BYTES: usize = 4 << 20;
 
 pub(crate) struct WalWriter {
     pub(crate) inbox: Arc<WalInbox>,
-    /// The intake for the markers of transactions.
-    pub(crate) markers: Arc<Intake>,
+    /// The append queue for the markers of transactions.
+    pub(crate) markers: Arc<AppendQueue>,
     pub(crate) ring: Arc<Ring>,
     /// Lends memory to the idempotent producers.
     pub(crate) arena: Arena,
@@ -64,8 +64,8 @@ pub(crate) struct WalWriter {
     pub(crate) active: Option<ActiveFile>,
     pub(crate) bypass: Bypass,
     pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
-    /// Batches that were taken from the intakes, and are in no commit yet.
-    pub(crate) backlog: VecDeque<Parcel>,
+    /// Batches that were taken from the append queues, and are in no commit yet.
+    pub(crate) backlog: VecDeque<Chunk>,
     pub(crate) spacing: Spacing,
 }
 
@@ -76,18 +76,18 @@ impl WalWriter {
         // Markers are taken first and placed last. So they follow all batches that were accepted before them.
         let mut markers = Vec::new();
         self.markers.take(&mut markers);
-        for intake in self.inbox.intakes().iter().filter(|intake| !Arc::ptr_eq(intake, &self.markers)) {
-            intake.take(&mut self.backlog);
+        for queue in self.inbox.append_queues().iter().filter(|queue| !Arc::ptr_eq(queue, &self.markers)) {
+            queue.take(&mut self.backlog);
         }
         self.backlog.extend(markers);
     }
 
-    /// How many parcels of the backlog go into the next commit, and the most bytes that its record takes with these log starts.
+    /// How many chunks of the backlog go into the next commit, and the most bytes that its record takes with these log starts.
     pub(super) fn commit_len(&self, log_starts: usize) -> (usize, usize) {
         let (mut entries, mut bytes, mut len) = (log_starts, 0, record_len(log_starts, 0));
-        for (count, parcel) in self.backlog.iter().enumerate() {
-            entries += parcel.appends.len();
-            bytes += parcel.piece.len();
+        for (count, chunk) in self.backlog.iter().enumerate() {
+            entries += chunk.appends.len();
+            bytes += chunk.piece.len();
             let longer = record_len(entries, bytes);
             // The commit fills the active file first, because a sealed file keeps its unused end.
             if count > 0 && (bytes > COMMIT_BYTES || self.fits(len) && !self.fits(longer)) {
@@ -105,7 +105,7 @@ impl WalWriter {
 
     /// Ensures that a record of this length fits.
     pub(super) fn make_space(&mut self, record_len: usize) -> Result<(), NoSpace> {
-        // Reset the flag even if the disk is full. The keeper then requests it again.
+        // Reset the flag even if the disk is full. The checkpointer then requests it again.
         let next_file_wanted = mem::take(&mut self.next_file_wanted);
         if next_file_wanted || !self.fits(record_len) {
             self.sync().map_err(NoSpace::Failed)?;
@@ -121,9 +121,10 @@ impl WalWriter {
     }
 
     /// Orders these changes, writes their record, which must fit, and answers them. After `Err`, the store must stop.
-    pub(super) fn commit(&mut self, parcels: Vec<Parcel>, log_starts: Vec<NewLogStart>) -> io::Result<()> {
-        let (now, intakes) = (self.time.wall(), self.inbox.intakes());
-        let Some(mut commit) = Commit::new(&mut self.sequencer, now, intakes, parcels, log_starts) else {
+    pub(super) fn commit(&mut self, chunks: Vec<Chunk>, log_starts: Vec<NewLogStart>) -> io::Result<()> {
+        let (now, append_queues) = (self.time.wall(), self.inbox.append_queues());
+        let Some(mut commit) = Commit::new(&mut self.sequencer, now, append_queues, chunks, log_starts)
+        else {
             return Ok(());
         };
         let active = self.active.as_mut().expect("a commit begins only when it fits into a file");
@@ -166,10 +167,10 @@ impl WalWriter {
     }
 
     /// Answers these changes because the disk has no space for another file.
-    pub(super) fn refuse_for_space(&self, parcels: Vec<Parcel>, log_starts: Vec<NewLogStart>) {
-        parcels.iter().flat_map(|it| &it.appends).for_each(|it| self.note_refused(it.log.id(), &it.header));
+    pub(super) fn refuse_for_space(&self, chunks: Vec<Chunk>, log_starts: Vec<NewLogStart>) {
+        chunks.iter().flat_map(|it| &it.appends).for_each(|it| self.note_refused(it.log.id(), &it.header));
         log_starts.into_iter().for_each(|new| drop(new.done.send(Err(AppendError::DiskFull))));
-        refuse(&self.inbox.intakes(), parcels, &AppendError::DiskFull);
+        refuse(&self.inbox.append_queues(), chunks, &AppendError::DiskFull);
     }
 
     pub(super) fn sync(&mut self) -> io::Result<()> {

@@ -1,10 +1,10 @@
 //! The flusher: moves durable batches from the tail of the WAL into segments, after they were acknowledged.
 //!
 //! It flushes a log when enough bytes wait for an efficient write, when the arena is filling up, and when the
-//! keeper needs old WAL files freed. If the disk is full, it waits and
+//! checkpointer needs old WAL files freed. If the disk is full, it waits and
 //! tries again. Any other error of a write stops the store, because written data may be lost without a trace.
 //!
-//! While producers saturate the disk, it postpones logs: it only drops their batches from the arena, and the keeper seals their
+//! While producers saturate the disk, it postpones logs: it only drops their batches from the arena, and the checkpointer seals their
 //! WAL files. The `sorter` copies these batches later.
 //!
 //! A checkpoint may take the dirty marks at any moment during a flush. Two rules keep it correct:

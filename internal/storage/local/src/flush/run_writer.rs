@@ -1,4 +1,4 @@
-//! Writes runs of batches to the end of a log, and begins new segments. It keeps the two rules in `flusher`.
+//! Writes runs of batches to the end of a log, and begins new segments. It keeps the two rules in `mod.rs`.
 //!
 //! Several threads have such a writer. Each holds a log's write lock while it writes a run.
 

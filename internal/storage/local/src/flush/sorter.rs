@@ -223,7 +223,7 @@ impl Sorter {
         Ok(has_time)
     }
 
-    /// Whether further copies could fill the disk before the keeper has released the files of the earlier ones. Only a
+    /// Whether further copies could fill the disk before the checkpointer has released the files of the earlier ones. Only a
     /// measurement finds those files.
     fn awaits_release(&self) -> bool {
         let sealed = &self.files.sealed;

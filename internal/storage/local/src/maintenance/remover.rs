@@ -1,6 +1,6 @@
 //! The remover: deletes the files of deleted logs and expired segments, and frees their space in small steps.
 //!
-//! It has its own thread, because deleting files can take long. The keeper must meanwhile prepare WAL files.
+//! It has its own thread, because deleting files can take long. The checkpointer must meanwhile prepare WAL files.
 //! Otherwise, deleting a topic with many partitions would stall all producers.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};

@@ -1,4 +1,4 @@
-//! The scrubber's waits, which other threads can end.
+//! The waits of a background thread, which other threads can end.
 
 use std::time::Duration;
 

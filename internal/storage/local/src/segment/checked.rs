@@ -1,4 +1,4 @@
-//! Which bytes of a segment have passed their checks. `log/log_file.rs` says for how long that counts.
+//! Which bytes of a segment have passed their checks. `log/read/log_file.rs` says for how long that counts.
 
 use std::{ops::Range, time::Duration};
 

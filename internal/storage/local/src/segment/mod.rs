@@ -1,5 +1,4 @@
-//! Log segments in Kafka's formats: record batches in `.log`, an offset index in `.index`, a time index in
-//! `.timeindex`, aborted transactions in `.txnindex`.
+//! The open segments of a running store.
 //!
 //! The files of a segment lie in `logs/<log id>/`, and their names are the segment's base offset. The next
 //! checkpoint makes them durable and records their lengths. For batches that bypass the WAL, a WAL record does that.
@@ -23,7 +22,7 @@ use std::{
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::DiskFile;
-use ottla_storage_files::segment::{ActiveSegment, Cleaned, Part, Seal};
+use ottla_storage_files::segment::{ActiveSegment, Cleaned, Digest, Part};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::{checked::Checked, read_ahead_range::ReadAheadRange};
@@ -120,8 +119,8 @@ impl Segment {
     }
 
     /// The proof of its offsets, if compaction has written one.
-    pub(crate) fn seal(&self) -> Option<Seal> {
-        self.cleaned?.seal
+    pub(crate) fn digest(&self) -> Option<Digest> {
+        self.cleaned?.digest
     }
 
     /// Whether offsets may be missing between its batches.

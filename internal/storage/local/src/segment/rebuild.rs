@@ -6,12 +6,12 @@ use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{DiskFile, LogSettings};
 use ottla_storage_files::{
     disk::{is_full, rewrite_range},
-    segment::{ActiveSegment, BatchList, Found, Part, Seal, Walk, add_batch, add_time_entry},
+    segment::{ActiveSegment, BatchList, Digest, Found, Part, Walk, add_batch, add_time_entry},
 };
 
 use super::{Segment, files::SegmentFiles};
 
-/// How many bytes of a sealed segment's index to write at a time.
+/// How many bytes of an index with a digest to write at a time.
 const PIECE: usize = 64 << 10;
 
 /// The content of a segment's indexes.
@@ -52,15 +52,15 @@ pub(crate) fn rebuild_closed(
     // The open indexes may have lost their names.
     drop(files.close(log, base, &[Part::Index, Part::TimeIndex]));
     let walk = Walk::new(file, len, Some(base)).with_gaps(segment.has_gaps());
-    let Some(seal) = segment.seal() else {
+    let Some(digest) = segment.digest() else {
         let (reached, entries) = entries_of(walk, base, len, settings, true, &mut |_, _| Ok(()))?;
         return write_entries(files, log, base, &entries).map(|()| reached);
     };
     let index = files.get_or_create(log, base, Part::Index)?;
-    let mut list = BatchList::new(base, Some(seal), Some(index.clone()));
+    let mut list = BatchList::new(base, Some(digest), Some(index.clone()));
     // An intact index is the only proof against a damaged batch, so it keeps its entries.
     let is_intact = list.is_intact()?;
-    let (mut found, mut pending, mut written) = (Seal::EMPTY, Vec::new(), 0);
+    let (mut found, mut pending, mut written) = (Digest::EMPTY, Vec::new(), 0);
     let (reached, entries) =
         entries_of(walk.with_list(list), base, len, settings, true, &mut |at, header| {
             if !is_intact && let Some(entry) = found.add(base, at, header) {
@@ -73,7 +73,7 @@ pub(crate) fn rebuild_closed(
             }
             Ok(())
         })?;
-    let index_len = if is_intact { seal.index_len() } else { found.index_len() };
+    let index_len = if is_intact { digest.index_len() } else { found.index_len() };
     if is_intact {
         // The page cache may hide damage on the disk.
         rewrite_range(index.as_ref(), 0..index_len)?;

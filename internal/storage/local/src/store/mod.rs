@@ -5,10 +5,10 @@
 
 mod attached;
 pub mod capture;
-mod listing_stores;
 mod parent_dirs;
 mod start;
 mod storage;
+mod topic_listing;
 
 use std::{
     collections::HashSet,
@@ -69,7 +69,7 @@ pub struct LogStore {
     pacer: Arc<Pacer>,
     pub(crate) scrub: Arc<ScrubState>,
     remote: Option<Arc<RemoteFiles>>,
-    /// Tells the keeper to stop.
+    /// Tells the checkpointer to stop.
     stop: Arc<AtomicBool>,
     pub(crate) ring: Arc<Ring>,
     faults: Faults,
@@ -93,7 +93,7 @@ pub struct LogStore {
 struct Threads {
     wal: Option<JoinHandle<()>>,
     flusher: Option<JoinHandle<()>>,
-    keeper: Option<JoinHandle<()>>,
+    checkpointer: Option<JoinHandle<()>>,
     retention: Option<JoinHandle<()>>,
     remover: Option<JoinHandle<()>>,
     scrubber: Option<JoinHandle<()>>,
@@ -198,7 +198,7 @@ impl LogStore {
 
     /// Deletes a log. When the returned future completes, nothing is appended to the log any more. Its files
     /// are removed soon after. Before this call, the caller must durably mark the log as deleted, and then
-    /// list it in [`KnownLogs::deleting`](crate::recovery::KnownLogs::deleting) at the next start.
+    /// list it in [`KnownLogs::deleting`](crate::KnownLogs::deleting) at the next start.
     ///
     /// # Errors
     /// If the store has stopped.
@@ -299,7 +299,7 @@ impl LogStore {
         join(threads.flusher.take());
         self.stop.store(true, Ordering::Release);
         self.ring.stop();
-        join(threads.keeper.take());
+        join(threads.checkpointer.take());
         self.queues.removals.stop();
         join(threads.remover.take());
         self.readers.stop();

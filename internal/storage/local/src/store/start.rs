@@ -26,8 +26,8 @@ use super::{Environment, LogStore, OpenError, Threads, millis};
 use crate::{
     bucket::{Downloader, RemoteFiles},
     checkpoint::{
-        BackupHold, CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper,
-        WAL_SYNC_INTERVAL,
+        BackupHold, CheckpointSchedule, CheckpointWriter, Checkpointer, DeletedLogs, GoneHandler,
+        MemoryTrimmer, WAL_SYNC_INTERVAL,
     },
     commit::{
         ActiveFile, Bypass, BypassThreads, DurableEnd, LocalAppender, Sequencer, Spacing, WalInbox,
@@ -52,7 +52,7 @@ impl LogStore {
     /// `gone` with each deleted log once nothing on the disk refers to it.
     ///
     /// # Errors
-    /// See [`RecoveryError`](crate::recovery::error::RecoveryError). The data that a later start needs is unchanged.
+    /// See [`OpenError`]. The data that a later start needs is unchanged.
     pub fn open(
         environment: Environment,
         root: &Path,
@@ -111,10 +111,12 @@ impl LogStore {
         let deleted_logs = DeletedLogs::new(known.deleting.iter().copied(), wal.next_sequence, gone);
         let flusher = start.flusher(&store);
         let scrubber = start.scrubber(&store, &durable_end).resume();
-        let keeper = start.keeper(&store, checkpoints, clock_file, durable_end, deleted_logs);
+        let checkpointer = start.checkpointer(&store, checkpoints, clock_file, durable_end, deleted_logs);
         watched.iter().for_each(WatchedDisk::started);
-        store.threads =
-            start.spawn(&store, wal_writer, flusher, keeper, scrubber).map_err(OpenError::io(root))?.into();
+        store.threads = start
+            .spawn(&store, wal_writer, flusher, checkpointer, scrubber)
+            .map_err(OpenError::io(root))?
+            .into();
         Ok(store)
     }
 
@@ -212,8 +214,8 @@ impl Start<'_> {
         let max_bytes = self.wal_max.min((options.max_open_files.get() as u64 / 4).max(4) * FILE_LEN);
         let lengths = RingLengths { file_len: options.wal_file_bytes, max_bytes };
         let found = (take(&mut wal.live), take(&mut wal.spares));
-        let doorbell = inbox.doorbell.clone();
-        Ring::new(files.disk().clone(), root.join("wal"), random.clone(), lengths, doorbell, found)
+        let wakeup = inbox.wakeup.clone();
+        Ring::new(files.disk().clone(), root.join("wal"), random.clone(), lengths, wakeup, found)
             .gated(files.gate.clone())
             .numbered_after(wal.last_outside_ring)
             .buffered(options.is_buffered)
@@ -241,13 +243,13 @@ impl Start<'_> {
     ) -> WalWriter {
         // These threads also wait for syncs, so the disk needs more of them.
         let count = 2 * self.options.writers.max(1);
-        let threads = BypassThreads::new(count, self.run_writers(store), store.inbox.doorbell.clone());
+        let threads = BypassThreads::new(count, self.run_writers(store), store.inbox.wakeup.clone());
         let position = wal.last_record.end.max(BLOCK as u64);
         WalWriter {
             conditions: store.conditions.clone(),
             time: store.time.clone(),
             metrics: store.metrics.clone(),
-            markers: store.markers.intake.clone(),
+            markers: store.markers.queue.clone(),
             inbox: store.inbox.clone(),
             ring: store.ring.clone(),
             arena: store.arena.clone(),
@@ -312,18 +314,18 @@ impl Start<'_> {
         }
     }
 
-    fn keeper(
+    fn checkpointer(
         &self,
         store: &LogStore,
         checkpoints: Checkpoints,
         clock_file: Option<ClockFile>,
         durable_end: Arc<DurableEnd>,
         deleted_logs: DeletedLogs,
-    ) -> Keeper {
+    ) -> Checkpointer {
         let Self { root, options, files, .. } = self;
         let LogStore { arena, inbox, .. } = store;
         let checks_disk = options.retention_disk_percent.is_some() || store.remote.is_some();
-        Keeper {
+        Checkpointer {
             files: files.clone(),
             queues: store.queues.clone(),
             backup_hold: BackupHold::new(files.disk().clone(), root.join("wal")),
@@ -353,7 +355,7 @@ impl Start<'_> {
             },
             retention_schedule: RetentionSchedule::new(options.retention_interval, checks_disk),
             deleted_logs,
-            memory: MemoryKeeper::new(arena.clone(), inbox.clone(), store.producer_max_age_ms.clone()),
+            memory: MemoryTrimmer::new(arena.clone(), inbox.clone(), store.producer_max_age_ms.clone()),
         }
     }
 
@@ -412,7 +414,7 @@ impl Start<'_> {
         store: &LogStore,
         wal: WalWriter,
         flusher: Flusher,
-        keeper: Keeper,
+        checkpointer: Checkpointer,
         scrubber: Rounds,
     ) -> io::Result<Threads> {
         let LogStore { inbox, ring, faults, readers, remote, logs, .. } = store;
@@ -434,7 +436,7 @@ impl Start<'_> {
         let mut threads = Threads {
             wal: spawn("wal", Box::new(move || run_wal_thread(wal)))?,
             flusher: spawn("flusher", Box::new(move || flusher.run()))?,
-            keeper: spawn("keeper", Box::new(move || keeper.run()))?,
+            checkpointer: spawn("checkpointer", Box::new(move || checkpointer.run()))?,
             retention: spawn("retention", Box::new(move || retention.run()))?,
             remover: spawn("remover", Box::new(move || remover.run()))?,
             scrubber: spawn("scrubber", Box::new(move || scrubber.run()))?,

@@ -41,8 +41,8 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use super::{
-    Environment, LogStore, attached::AttachedBackup, capture::Capture, listing_stores::ListingStores,
-    parent_dirs::sync_parents_during, start::OuterParts,
+    Environment, LogStore, attached::AttachedBackup, capture::Capture, parent_dirs::sync_parents_during,
+    start::OuterParts, topic_listing::ListingStores,
 };
 use crate::{
     bucket::{RemoteFiles, RemoteOptions},

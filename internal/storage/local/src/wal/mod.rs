@@ -1,4 +1,4 @@
-//! The files of the write-ahead log. `wal` writes them, and a log reads its newest batches from them.
+//! Holds the batches that are in no segment yet: in the arena, in the ring of WAL files, or in sealed files.
 
 mod arena;
 mod new_wal;
@@ -10,6 +10,6 @@ pub(crate) use self::{
     arena::{ARENA_BLOCK, Arena, Loan, Piece},
     ring::{NoSpace, Pressure, Ring, RingLengths},
     sealed::{FileName, SealedBatches, SealedSpace, has_several_file_systems},
-    wakeup::Doorbell,
+    wakeup::Wakeup,
 };
 pub use self::{new_wal::NewWal, sealed::SealedFiles};

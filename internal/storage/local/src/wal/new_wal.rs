@@ -17,7 +17,7 @@ use ottla_storage_files::{
 
 use super::{
     ring::{NoSpace, Ring, RingLengths},
-    wakeup::Doorbell,
+    wakeup::Wakeup,
 };
 
 /// About how many bytes of batches go into one record.
@@ -41,8 +41,7 @@ impl NewWal {
     /// Creates files of `file_len` bytes in the existing directory `dir`.
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, file_len: u64, random: Arc<dyn Random>) -> Self {
         let lengths = RingLengths { file_len, max_bytes: u64::MAX };
-        let ring =
-            Ring::new(disk, dir, random, lengths, Arc::<Doorbell>::default(), (Vec::new(), Vec::new()));
+        let ring = Ring::new(disk, dir, random, lengths, Arc::<Wakeup>::default(), (Vec::new(), Vec::new()));
         Self {
             ring,
             file: None,
@@ -151,7 +150,7 @@ impl NewWal {
         {
             return Ok((file.clone(), *at));
         }
-        // Otherwise the ring would wait for the keeper of a running store.
+        // Otherwise the ring would wait for the checkpointer of a running store.
         self.ring.grow(None)?;
         let file = self.ring.activate(len, self.sequence + 1, self.lsn).map_err(|why| match why {
             NoSpace::Failed(error) => error,

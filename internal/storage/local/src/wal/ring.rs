@@ -3,8 +3,8 @@
 //! A file is prepared once by writing zeros over its whole length. Later durable writes then change only
 //! data, not metadata. A file is reused only after a checkpoint no longer needs it and no reader uses it.
 //!
-//! The WAL thread takes files from the ring, and the keeper returns them. If there is none, the WAL thread
-//! waits at its doorbell, unless the disk is full.
+//! The WAL thread takes files from the ring, and the checkpointer returns them. If there is none, the WAL thread
+//! sleeps, unless the disk is full.
 //!
 //! A sealed file leaves the ring. Under such a load, new files are only allocated, because zeros would be a second write.
 //!
@@ -25,7 +25,7 @@ use ottla_storage_files::{
 };
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::wakeup::Doorbell;
+use super::wakeup::Wakeup;
 use crate::{
     schedule::{Backlog, Gate},
     space::{DiskUsage, Plan},
@@ -35,14 +35,14 @@ use crate::{
 const APPENDED_COMMIT_MIN: u64 = 16 << 10;
 /// The length of the short first file in bytes.
 const SHORT_LEN: u64 = 256 << 10;
-/// The keeper prepares an ordinary file this long after the short one, or when a record needs it. Earlier zeros would delay
+/// The checkpointer prepares an ordinary file this long after the short one, or when a record needs it. Earlier zeros would delay
 /// each sync of the start, and the first record.
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 
 /// A busy ring keeps this many files prepared, because zeros that wait at the gate can fall behind for a moment.
 const SPARES_MAX: usize = 4;
 
-/// How long the keeper waits before it looks again for a file that the WAL thread needs.
+/// How long the checkpointer waits before it looks again for a file that the WAL thread needs.
 const WANTED_WAIT: Duration = Duration::from_millis(1);
 
 /// The lengths of the files and of the whole ring.
@@ -65,10 +65,10 @@ pub(crate) struct Ring {
     is_buffered: bool,
     gate: Arc<Gate>,
     state: Mutex<RingState>,
-    /// Tells the keeper that a file was taken or is needed.
+    /// Tells the checkpointer that a file was taken or is needed.
     changed: Condvar,
     /// Tells the WAL thread that a file is available, or that none will be.
-    doorbell: Arc<Doorbell>,
+    wakeup: Arc<Wakeup>,
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ struct RingState {
     /// Files that a checkpoint has freed but that readers may still use.
     freed: Vec<Arc<WalFile>>,
     spares: Vec<Spare>,
-    /// Whether the keeper must prepare the short file next.
+    /// Whether the checkpointer must prepare the short file next.
     is_short_due: bool,
     /// Whether an ordinary file was prepared since the last wait. The next one may be due already.
     has_grown: bool,
@@ -115,7 +115,7 @@ impl RingState {
 #[derive(Debug)]
 pub(crate) enum NoSpace {
     DiskFull,
-    /// The keeper is freeing a file. The doorbell rings when it is available.
+    /// The checkpointer is freeing a file. The WAL thread is woken when it is available.
     Later,
     /// A file could not be prepared.
     Failed(io::Error),
@@ -128,7 +128,7 @@ impl Ring {
         dir: PathBuf,
         random: Arc<dyn Random>,
         lengths: RingLengths,
-        doorbell: Arc<Doorbell>,
+        wakeup: Arc<Wakeup>,
         (live, spares): (Vec<Arc<WalFile>>, Vec<Spare>),
     ) -> Self {
         let RingLengths { file_len, max_bytes } = lengths;
@@ -146,7 +146,7 @@ impl Ring {
             gate: Arc::default(),
             state: Mutex::new(state),
             changed: Condvar::new(),
-            doorbell,
+            wakeup,
         }
     }
 
@@ -155,7 +155,7 @@ impl Ring {
         Self { is_buffered, ..self }
     }
 
-    /// Sets the gate at which the keeper waits while it prepares files.
+    /// Sets the gate at which the checkpointer waits while it prepares files.
     pub(crate) fn gated(self, gate: Arc<Gate>) -> Self {
         Self { gate, ..self }
     }
@@ -218,7 +218,7 @@ impl Ring {
         let file = Arc::new(WalFile { file: spare.file, header, number: spare.number });
         self.state.lock().live.push_back(file.clone());
         if spare.len >= self.file_len {
-            // The keeper may have to prepare the next file.
+            // The checkpointer may have to prepare the next file.
             self.changed.notify_all();
         }
         Ok(file)
@@ -245,11 +245,11 @@ impl Ring {
         if let Some(at) = state.spares.iter().position(|spare| spare.len >= len) {
             return Ok(state.spares.swap_remove(at));
         }
-        Err(self.wait_for_keeper(&mut state))
+        Err(self.wait_for_checkpointer(&mut state))
     }
 
-    /// Tells the keeper that a file is needed, unless none can become available.
-    fn wait_for_keeper(&self, state: &mut RingState) -> NoSpace {
+    /// Tells the checkpointer that a file is needed, unless none can become available.
+    fn wait_for_checkpointer(&self, state: &mut RingState) -> NoSpace {
         if state.disk_full {
             return NoSpace::DiskFull;
         }
@@ -283,7 +283,7 @@ impl Ring {
             self.remove(&mut state, spare.number, spare.len);
         }
         if state.bytes + len > self.max_bytes && (state.live.len() > 1 || state.removing > 0) {
-            let why = self.wait_for_keeper(&mut state);
+            let why = self.wait_for_checkpointer(&mut state);
             state.older_wanted = matches!(why, NoSpace::Later);
             return Err(why);
         }
@@ -349,7 +349,7 @@ impl Ring {
     }
 
     /// Prepares a spare if the WAL thread has few left and the ring may still grow. Exceeds the limit by one
-    /// file if no write would be possible otherwise. Only the keeper calls this.
+    /// file if no write would be possible otherwise. Only the checkpointer calls this.
     ///
     /// # Errors
     /// If the disk fails. A full disk is not an error here; the WAL thread is told about it.
@@ -456,7 +456,7 @@ impl Ring {
         state.wanted = false;
         state.older_wanted = false;
         state.disk_full = false;
-        self.doorbell.ring();
+        self.wakeup.wake();
     }
 
     /// Makes appends fail instead of wait, until a file becomes free.
@@ -466,7 +466,7 @@ impl Ring {
             state.disk_full = true;
             state.wanted = false;
             state.older_wanted = false;
-            self.doorbell.ring();
+            self.wakeup.wake();
         }
     }
 
@@ -521,7 +521,7 @@ impl Ring {
         }
     }
 
-    /// Wakes the keeper, which may have work.
+    /// Wakes the checkpointer, which may have work.
     pub(crate) fn wake(&self) {
         self.changed.notify_all();
     }
@@ -535,7 +535,7 @@ impl Ring {
     pub(crate) fn stop(&self) {
         self.state.lock().stopped = true;
         self.changed.notify_all();
-        self.doorbell.ring();
+        self.wakeup.wake();
     }
 }
 
@@ -576,7 +576,7 @@ mod tests {
     use super::*;
     use crate::closing_file::ClosingFile;
 
-    /// While the keeper frees a large file, the WAL thread must be able to begin its next file.
+    /// While the checkpointer frees a large file, the WAL thread must be able to begin its next file.
     #[test]
     fn a_large_file_is_freed_without_the_lock() {
         let ring: Arc<OnceLock<Ring>> = Arc::default();

@@ -1,4 +1,4 @@
-//! The doorbell: wakes the WAL thread when other threads have work for it.
+//! Wakes the WAL thread when other threads have work for it.
 
 use std::{
     sync::{
@@ -11,14 +11,14 @@ use std::{
 
 /// Wakes the WAL thread if it sleeps. Costs almost nothing if it does not.
 #[derive(Debug, Default)]
-pub(crate) struct Doorbell {
+pub(crate) struct Wakeup {
     asleep: AtomicBool,
     thread: OnceLock<Thread>,
 }
 
-impl Doorbell {
+impl Wakeup {
     /// Signals that there is work.
-    pub(crate) fn ring(&self) {
+    pub(crate) fn wake(&self) {
         if self.asleep.swap(false, Ordering::SeqCst)
             && let Some(thread) = self.thread.get()
         {
@@ -26,7 +26,7 @@ impl Doorbell {
         }
     }
 
-    /// Sleeps until [`ring`](Self::ring) is called, unless `has_work` returns `true`. Only one thread may
+    /// Sleeps until [`wake`](Self::wake) is called, unless `has_work` returns `true`. Only one thread may
     /// call this.
     pub(crate) fn sleep_unless(&self, has_work: impl Fn() -> bool) {
         self.park_unless(has_work, thread::park);
@@ -55,13 +55,13 @@ mod tests {
 
     #[test]
     fn a_bell_that_rings_before_the_sleep_is_heard() {
-        let bell = Arc::new(Doorbell::default());
+        let bell = Arc::new(Wakeup::default());
         let work = Arc::new(AtomicBool::new(false));
         let ringer = {
             let (bell, work) = (bell.clone(), work.clone());
             thread::spawn(move || {
                 work.store(true, Ordering::SeqCst);
-                bell.ring();
+                bell.wake();
             })
         };
         while !work.load(Ordering::SeqCst) {

@@ -30,11 +30,11 @@ pub(crate) struct Dirty {
     pub(crate) bypassed_bytes: u64,
 }
 
-/// Asks the keeper for a checkpoint. It drops the request if the write fails.
+/// Asks the checkpointer for a checkpoint. It drops the request if the write fails.
 pub(crate) struct CheckpointRequest {
     /// The WAL files before this sequence are in segments, or postponed.
     pub(crate) sequence: u64,
-    /// Runs on the keeper's thread when the checkpoint is durable.
+    /// Runs on the checkpointer's thread when the checkpoint is durable.
     pub(crate) then: Box<dyn FnOnce(&Checkpoints) + Send>,
 }
 

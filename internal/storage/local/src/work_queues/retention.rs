@@ -1,4 +1,4 @@
-//! The work queue of the retention thread, and the keeper's schedule for it.
+//! The work queue of the retention thread, and the checkpointer's schedule for it.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

@@ -15,7 +15,7 @@ use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
     Storage, TimeQuery,
 };
-use ottla_storage_files::segment::{Cleaned, Seal};
+use ottla_storage_files::segment::{Cleaned, Digest};
 use ottla_storage_local::{KnownLogs, Options, RealDisk};
 use ottla_storage_tools::{
     backup,
@@ -195,7 +195,7 @@ async fn files_of_different_cleanings_do_not_pass_for_one_segment() {
     let dir = copy_of(&sealed());
     let path = dir.path().join(longest_sealed()).with_extension("cleaned");
     let mut state = Cleaned::read(&RealDisk::new(false), &path).unwrap().unwrap();
-    state.seal = state.seal.map(|it| Seal { len: it.len + 100, entries: it.entries + 1, ..it });
+    state.digest = state.digest.map(|it| Digest { len: it.len + 100, entries: it.entries + 1, ..it });
     fs::write(&path, state.encode()).unwrap();
     assert_eq!((impacts(dir.path()), repair(dir.path())), (vec![Impact::Unreadable], true));
     assert_eq!(read(dir.path()).await, all);

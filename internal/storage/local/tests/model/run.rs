@@ -155,7 +155,7 @@ impl ModelledStore {
                 self.right_time += PAUSE.as_millis() as i64;
                 // The clients' clocks go on too.
                 self.time += PAUSE.as_millis() as i64;
-                // Lets the keeper begin. It may run in parallel with everything that follows.
+                // Lets the checkpointer begin. It may run in parallel with everything that follows.
                 tokio::task::yield_now().await;
             }
             Event::Restart => return self.restart(Ended::InOrder).await,

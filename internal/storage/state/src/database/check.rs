@@ -54,7 +54,7 @@ pub(super) fn problems(db: &Connection, version: usize) -> Vec<StateProblem> {
     found
 }
 
-/// Refuses a database without seals whose structure is damaged. A copy with seals would hide that damage.
+/// Refuses a database without trailers whose structure is damaged. A copy with trailers would hide that damage.
 pub(super) fn refuse_malformed(db: &Connection, path: &Path) -> Result<(), StateError> {
     // A check and a repair only read, so they would not see a violated constraint.
     let ignore_constraints = |is_on| db.pragma_update(None, "ignore_check_constraints", is_on);

@@ -16,7 +16,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::{beside, error::StateError, pages::vfs};
 
-/// Outside WAL mode, SQLite may skip the write of a free page, which then has no seal. This statement prevents that.
+/// Outside WAL mode, SQLite may skip the write of a free page, which then has no trailer. This statement prevents that.
 pub(super) const WRITE_FREE_PAGES: &str = "PRAGMA secure_delete = ON";
 /// How long to wait for a lock that another program holds, such as a shell that was left open.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);

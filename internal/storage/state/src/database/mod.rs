@@ -69,7 +69,7 @@ pub use self::{
     listing::{check_database, unusable, write_topic_list},
     mapped_pages::handle_bus_errors,
     open::edit,
-    pages::{CommittedPages, FRAME, FRAME_HEADER, HEADER, PAGE, Seal, StateCopy, checksum, number},
+    pages::{CommittedPages, FRAME, FRAME_HEADER, HEADER, PAGE, StateCopy, Trailer, checksum, number},
     read_only::{GroupPart, ReadOnlyStateDb, TransactionPart},
     repeats::move_to_repeat,
     reserve::DiskReserve,
@@ -78,8 +78,8 @@ pub(crate) use self::{
     catalog_tables::HAS_PIECES,
     error::RequestError,
     files::real_disk,
-    pages::{APPLICATION_ID, Journal, LOCK_PAGE, SEAL, term},
-    rebuild::write_sealed,
+    pages::{APPLICATION_ID, Journal, LOCK_PAGE, TRAILER, term},
+    rebuild::write_with_trailer,
     statements::run,
     topics::{next_log_id, next_producer_id},
 };
@@ -101,7 +101,7 @@ pub struct StateDb {
     faults: Faults,
     pending: SharedPendingWrites,
     repeats: Arc<Repeats>,
-    /// `None` if the pages have no seals yet.
+    /// `None` if the pages have no trailers yet.
     scrubber: Option<PageScrubber>,
     versions: Option<PageVersions>,
     /// The error that has kept this start from adding checksums.

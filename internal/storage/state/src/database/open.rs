@@ -26,7 +26,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct WritableDb {
     pub(super) db: Connection,
-    /// `None` if the pages have no seals, or if the file is not in WAL mode.
+    /// `None` if the pages have no trailers, or if the file is not in WAL mode.
     pub(super) ledger: Option<SharedLedger>,
     pub(super) mark: Arc<CommitMark>,
     /// The error that has kept this start from adding checksums.
@@ -51,7 +51,7 @@ impl WritableDb {
         Ok(Self { why_no_checksums, ..Self::open_in_place(path)? })
     }
 
-    /// Like [`open`](Self::open), but a file without seals stays without them.
+    /// Like [`open`](Self::open), but a file without trailers stays without them.
     pub(super) fn open_in_place(path: &Path) -> Result<Self, StateError> {
         let io = |error| StateError::io(path, error);
         let failed = |error| StateError::of(path, &error);
@@ -69,7 +69,7 @@ impl WritableDb {
         db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, has_journal).map_err(failed)?;
         let version = schema::version(&db, path)?;
         if version == 0 && mark.found() == 0 {
-            vfs::reserve_seals(&db);
+            vfs::reserve_trailers(&db);
             // This writes page 1.
             make_durable(&db, path)?;
         }

@@ -146,14 +146,14 @@ impl ReadOnlyStateDb {
         if self.db.is_autocommit() {
             self.take_snapshot()?;
         }
-        let has_seals = pages::verify(&self.db, &self.path, 0, Depth::Full)?.is_some();
-        if !has_seals {
+        let has_trailers = pages::verify(&self.db, &self.path, 0, Depth::Full)?.is_some();
+        if !has_trailers {
             check::refuse_malformed(&self.db, &self.path)?;
         }
         files::hide(path).map_err(io)?;
         let mut copy = connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-        if !has_seals && let Some(guard) = vfs::guard(&copy) {
-            guard.omit_seals();
+        if !has_trailers && let Some(guard) = vfs::guard(&copy) {
+            guard.omit_trailers();
         }
         let copied = Backup::new(&self.db, &mut copy).and_then(|backup| backup.step(-1));
         if copied.map_err(|error| StateError::of(path, &error))? != StepResult::Done {

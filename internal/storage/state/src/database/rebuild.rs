@@ -1,5 +1,5 @@
-//! Writes new files whose pages have seals: an empty database, or a copy of the rows of another one. The pages of an older format have
-//! no space for seals.
+//! Writes new files whose pages have trailers: an empty database, or a copy of the rows of another one. The pages of an older format have
+//! no space for trailers.
 
 use std::{
     fs,
@@ -41,12 +41,12 @@ pub(super) fn create_empty(path: &Path) -> Result<(), StateError> {
 }
 
 /// Writes a durable, single file in the newest format. It counts its commits from `commits` on.
-pub(crate) fn write_sealed(from: &Connection, target: &Path, commits: u64) -> Result<(), StateError> {
+pub(crate) fn write_with_trailer(from: &Connection, target: &Path, commits: u64) -> Result<(), StateError> {
     let failed = |error| StateError::of(target, &error);
     files::hide(target).map_err(|error| StateError::io(target, error))?;
     let layout = format!("PRAGMA page_size = {PAGE}; PRAGMA auto_vacuum = NONE; {}", files::WRITE_FREE_PAGES);
     from.execute_batch(&layout).map_err(failed)?;
-    vfs::reserve_seals(from);
+    vfs::reserve_trailers(from);
     let name = files::uri(target, &format!("vfs={}", vfs::name().to_string_lossy()));
     let copied = from.execute("VACUUM INTO ?1", [name.to_str()]);
     copied.and(from.execute_batch("PRAGMA secure_delete = OFF")).map_err(failed)?;
@@ -63,7 +63,7 @@ pub(crate) fn write_sealed(from: &Connection, target: &Path, commits: u64) -> Re
     pages::verify(&snapshot, target, commits.max(1), Depth::Full).map(drop)
 }
 
-/// A copy with seals that is about to replace a database. One rename decides that; until then, the database is unchanged.
+/// A copy with trailers that is about to replace a database. One rename decides that; until then, the database is unchanged.
 pub(super) struct Replacement {
     /// The database, without symbolic links.
     original: PathBuf,
@@ -81,7 +81,7 @@ impl Replacement {
 
     pub(super) fn write(db: &Connection, path: &Path) -> Result<Self, StateError> {
         let replacement = Self::begin(path)?;
-        write_sealed(db, &replacement.copy, 1)?;
+        write_with_trailer(db, &replacement.copy, 1)?;
         files::copy_owner(path, &replacement.copy);
         Ok(replacement)
     }

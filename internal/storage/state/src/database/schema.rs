@@ -9,7 +9,7 @@ use rusqlite::Connection;
 
 use super::{
     error::StateError,
-    pages::{APPLICATION_ID, SEALED_VERSION},
+    pages::{APPLICATION_ID, TRAILERS_VERSION},
 };
 
 /// The migrations from an empty database to version 6.
@@ -232,11 +232,11 @@ CREATE TABLE registry (
 ) STRICT;
 ";
 
-/// The newest format version. It has the tables of version 7, and its pages have seals.
-pub(super) const NEWEST: usize = SEALED_VERSION;
+/// The newest format version. It has the tables of version 7, and its pages have trailers.
+pub(super) const NEWEST: usize = TRAILERS_VERSION;
 
 /// Version 7 may have ordered topics, queues, streams groups and schemas. The first of those raises a database that has no
-/// seals yet, so that Ottla 0.2.0 refuses it.
+/// trailers yet, so that Ottla 0.2.0 refuses it.
 pub(super) fn require_version_7(db: &Connection) -> rusqlite::Result<()> {
     let version: i64 = db.prepare_cached("PRAGMA user_version")?.query_row([], |row| row.get(0))?;
     if version < 7 { db.execute_batch(&set_version(7)) } else { Ok(()) }
@@ -253,7 +253,7 @@ pub(crate) fn create_tables(db: &Connection) -> rusqlite::Result<()> {
 }
 
 /// Brings the tables of a database from `version` up to date, in the caller's transaction.
-pub(super) fn migrate(db: &Connection, version: usize, has_seals: bool) -> rusqlite::Result<()> {
+pub(super) fn migrate(db: &Connection, version: usize, has_trailers: bool) -> rusqlite::Result<()> {
     for sql in MIGRATIONS.iter().skip(version) {
         db.execute_batch(sql)?;
         if *sql == KEEP_RECORDS {
@@ -264,7 +264,7 @@ pub(super) fn migrate(db: &Connection, version: usize, has_seals: bool) -> rusql
         db.execute_batch(QUEUES)?;
     }
     add_registry(db)?;
-    let reached = if has_seals { NEWEST } else { MIGRATIONS.len() };
+    let reached = if has_trailers { NEWEST } else { MIGRATIONS.len() };
     if version < reached { db.execute_batch(&set_version(reached)) } else { Ok(()) }
 }
 

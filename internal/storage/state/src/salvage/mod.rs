@@ -33,7 +33,7 @@ use self::{losses::Losses, pages::Pages};
 use crate::{
     database::{
         ReadOnlyStateDb, RequestError, StateError, catalog_tables, listing, next_log_id, real_disk, schema,
-        transactions, write_sealed, write_topic_list,
+        transactions, write_topic_list, write_with_trailer,
     },
     topic_list::TopicList,
 };
@@ -97,7 +97,7 @@ impl Salvage {
         // With a higher number, the old file counts as outdated if somebody puts it back.
         let (path, mark, commits) =
             (new.join(STATE_FILE), new.join(STATE_MARK), self.commits.saturating_add(1));
-        write_sealed(&self.state.db, &path, commits)?;
+        write_with_trailer(&self.state.db, &path, commits)?;
         Watermark::store(&real_disk(), &mark, commits).map_err(|error| StateError::io(&mark, error))?;
         write_topic_list(&path, new)
     }
@@ -133,7 +133,7 @@ impl Salvage {
         }
         let has_found_damage = losses.is_outdated || losses.has_bad_page || !losses.tables.is_empty();
         // Without checksums, damage that cannot be found may be in any row.
-        losses.is_outdated |= !has_found_damage && !pages.is_sealed;
+        losses.is_outdated |= !has_found_damage && !pages.has_trailers;
         let mut removed_transactions = Vec::new();
         precautions::keep_ids(&db, list, &mut losses, now)?;
         if losses.is_outdated {

@@ -16,7 +16,7 @@ use ottla_storage_files::{
     file_names::{BUCKET_FILE, LOCK_FILE, RESERVE_FILE},
     sealed::{Directory, SealedBatch, SealedFile, directory_number},
     segment::{
-        self, Cleaned, Entries, Found, MARKER_MAX, OFFSET_ENTRY, Part, Seal, TIME_ENTRY, TXN_ENTRY, Walk,
+        self, Cleaned, Digest, Entries, Found, MARKER_MAX, OFFSET_ENTRY, Part, TIME_ENTRY, TXN_ENTRY, Walk,
         is_padding, parse_name, read_offset_entry, read_time_entry,
     },
     wal::{
@@ -218,12 +218,12 @@ impl Dump<'_> {
         let Some(cleaned) = Cleaned::read(&self.disk, path).map_err(unreadable(path))? else {
             return self.line(format_args!("  damaged: it does not match its CRC"));
         };
-        let Cleaned { end, records_end, clean_end, time, horizon, seal } = cleaned;
+        let Cleaned { end, records_end, clean_end, time, horizon, digest } = cleaned;
         let horizon = horizon.map_or("none".into(), |it| it.to_string());
         self.line(format_args!(
             "  end={end} records_end={records_end} clean_end={clean_end} time={time} horizon={horizon}"
         ))?;
-        let Some(Seal { len, first_batch, entries, index_crc }) = seal else { return Ok(()) };
+        let Some(Digest { len, first_batch, entries, index_crc }) = digest else { return Ok(()) };
         self.line(format_args!(
             "  seal size={len} first_batch={first_batch} entries={entries} index_crc={index_crc:08x}"
         ))

@@ -48,11 +48,11 @@ pub(super) fn check(
     let open = |path: &Path| disk.open(path, Access::Read, FileKind::Cached).map_err(unreadable(path));
     let files = [open(log)?, open(index)?, open(times)?];
     let state = log.with_extension(Part::Cleaned.suffix());
-    let seal = match Cleaned::read(disk, &state) {
+    let digest = match Cleaned::read(disk, &state) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        cleaned => cleaned.map_err(unreadable(&state))?.and_then(|it| it.seal_for(end)),
+        cleaned => cleaned.map_err(unreadable(&state))?.and_then(|it| it.digest_for(end)),
     };
-    let segment = SegmentToVerify { base, end, is_closed: false, is_cleaned, seal, files, lens, interval };
+    let segment = SegmentToVerify { base, end, is_closed: false, is_cleaned, digest, files, lens, interval };
     // Damage in deleted records matters only if it keeps readers from the others.
     let is_reachable = log_start > base && segment.leads_to(log_start).map_err(unreadable(log))?;
     let batches = segment.verify(&mut |Finding { part, at, what, offsets }| {

@@ -294,13 +294,13 @@ impl StoredData {
                 let is_cleaned = parts.contains_key(&Part::Cleaned);
                 let cleaned =
                     parts.get(&Part::Cleaned).map(|path| Cleaned::read(disk, path).map_err(failed(path)));
-                let seal = cleaned.transpose()?.flatten().and_then(|it| it.seal);
+                let digest = cleaned.transpose()?.flatten().and_then(|it| it.digest);
                 let index = parts
                     .get(&Part::Index)
                     .and_then(|path| disk.open(path, Access::Read, FileKind::Cached).ok());
                 let mut walk = Walk::new(file.as_ref(), len, Some(base))
                     .with_gaps(is_cleaned)
-                    .with_list(BatchList::new(base, seal, index));
+                    .with_list(BatchList::new(base, digest, index));
                 begins_segment = true;
                 while let Some(found) = walk.next().map_err(failed(path))? {
                     let Found::Batch { at, header, fault: None } = found else {

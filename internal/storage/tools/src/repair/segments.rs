@@ -4,7 +4,9 @@ use std::{io, ops::Range, path::Path, sync::Arc};
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
-use ottla_storage_files::segment::{BatchList, Cleaned, Fault, Found, Part, Seal, Walk, has_gap, is_padding};
+use ottla_storage_files::segment::{
+    BatchList, Cleaned, Digest, Fault, Found, Part, Walk, has_gap, is_padding,
+};
 use ottla_storage_local::formats::{SegmentFiles, SegmentPaths, list_log_dir, paths_after_swap};
 
 use super::error::{RepairError, failed};
@@ -151,8 +153,8 @@ pub(super) fn take_replaced(disk: &dyn Disk, paths: &mut SegmentPaths) -> io::Re
         if base < covered {
             replaced.insert(base, parts.clone());
         } else if let (Some(state), Some(log)) = (parts.get(&Part::Cleaned), parts.get(&Part::Log))
-            && let Some(Cleaned { end, seal: Some(seal), .. }) = Cleaned::read(disk, state)?
-            && disk.file_len(log)? == seal.len
+            && let Some(Cleaned { end, digest: Some(digest), .. }) = Cleaned::read(disk, state)?
+            && disk.file_len(log)? == digest.len
         {
             covered = end;
         }
@@ -184,16 +186,17 @@ fn read_batches(
         }
     }
     if segment.is_cleaned {
-        let (seal, mut found) = (segment.state.and_then(|it| it.seal_for(end)), Seal::EMPTY);
+        let (digest, mut found) = (segment.state.and_then(|it| it.digest_for(end)), Digest::EMPTY);
         let end =
             end.or(segment.state.map(|it| it.end)).unwrap_or(Offset(base.0.saturating_add(i32::MAX.into())));
         segment.matches_record = false;
         segment.runs =
-            cleaned_runs(file, len, base..end, BatchList::new(base, seal, index), |at, header| {
+            cleaned_runs(file, len, base..end, BatchList::new(base, digest, index), |at, header| {
                 found.add(base, at, header);
                 each(header);
             })?;
-        if segment.whole().is_some_and(|run| run.next == end) && seal.is_some_and(|seal| seal != found) {
+        if segment.whole().is_some_and(|run| run.next == end) && digest.is_some_and(|digest| digest != found)
+        {
             (segment.has_state, segment.state) = (false, None);
         }
         // An older state would cut off the segments that were merged into this one since.

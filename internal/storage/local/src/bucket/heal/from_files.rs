@@ -81,7 +81,8 @@ impl RemoteFiles {
             return Ok(local.is_none());
         };
         let copied = Cleaned::read_from(&*RemoteFile::new(row, None))?;
-        Ok(copied.is_some_and(|it| Some(&it) == local && it.seal.is_none_or(|seal| seal.len == batches.len)))
+        Ok(copied
+            .is_some_and(|it| Some(&it) == local && it.digest.is_none_or(|digest| digest.len == batches.len)))
     }
 
     /// Whether a `.log` and its copy agree where the shorter one ends. A repair moves all batches after a lost one.

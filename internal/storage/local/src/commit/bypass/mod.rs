@@ -25,7 +25,7 @@ use ottla_storage_files::disk::is_full;
 pub(crate) use self::threads::BypassThreads;
 use self::threads::{Outcome, Run};
 use super::{
-    append_queue::{Append, Parcel},
+    append_queue::{Append, Chunk},
     sequencer::Sequencer,
 };
 use crate::{
@@ -51,13 +51,13 @@ pub(crate) struct Bypass {
     arena: Arena,
     clock: Arc<dyn Clock>,
     /// For each log that has a run or waits for one: its appends that are in no run.
-    held: HashMap<LogId, Vec<Parcel>>,
+    held: HashMap<LogId, Vec<Chunk>>,
     /// The logs that wait for a thread, oldest first.
     waiting: VecDeque<Arc<LocalLog>>,
     /// Logs whose last run was not committed. A record that found the disk full may still be valid. So their bytes stay,
     /// and no run starts, until the next record has replaced it.
     refused: Vec<Arc<LocalLog>>,
-    /// Memory for parcels that are split.
+    /// Memory for chunks that are split.
     spare: Option<Piece>,
     /// Whether appends had to wait for the last run.
     is_behind: bool,
@@ -103,7 +103,7 @@ impl Bypass {
     /// A write or a sync has failed, and the store must stop.
     pub(super) fn advance(
         &mut self,
-        backlog: &mut VecDeque<Parcel>,
+        backlog: &mut VecDeque<Chunk>,
         sequencer: &mut Sequencer,
     ) -> io::Result<()> {
         while let Some((run, outcome)) = self.threads.take_written() {
@@ -114,16 +114,16 @@ impl Bypass {
             self.spare = None;
             return Ok(());
         }
-        for parcel in mem::take(backlog) {
-            self.route(parcel, backlog);
+        for chunk in mem::take(backlog) {
+            self.route(chunk, backlog);
         }
         self.start_runs(backlog, sequencer);
         Ok(())
     }
 
     /// Adds the headers of a written run to the backlog. If it found the disk full, its batches use the WAL.
-    fn collect(&mut self, run: Run, outcome: Outcome, backlog: &mut VecDeque<Parcel>) -> io::Result<()> {
-        self.held.entry(run.log.id()).or_default().splice(..0, run.parcels);
+    fn collect(&mut self, run: Run, outcome: Outcome, backlog: &mut VecDeque<Chunk>) -> io::Result<()> {
+        self.held.entry(run.log.id()).or_default().splice(..0, run.chunks);
         match outcome {
             Ok(Some(headers)) => backlog.push_front(headers),
             Ok(None) => self.end_run(&run.log, true, backlog),
@@ -142,42 +142,37 @@ impl Bypass {
     }
 
     /// Lets the appends of a log go on, after its run was committed or refused. A run that has not begun counts as committed.
-    pub(super) fn end_run(
-        &mut self,
-        log: &Arc<LocalLog>,
-        is_committed: bool,
-        backlog: &mut VecDeque<Parcel>,
-    ) {
+    pub(super) fn end_run(&mut self, log: &Arc<LocalLog>, is_committed: bool, backlog: &mut VecDeque<Chunk>) {
         if !is_committed {
             self.refused.push(log.clone());
         }
         log.set_bypassing(false);
-        for parcel in self.held.remove(&log.id()).into_iter().flatten().rev() {
+        for chunk in self.held.remove(&log.id()).into_iter().flatten().rev() {
             self.is_behind = true;
-            backlog.push_front(parcel);
+            backlog.push_front(chunk);
         }
     }
 
     /// Waits for the threads, and returns all appends that have no answer.
-    pub(super) fn stop(mut self) -> Vec<Parcel> {
+    pub(super) fn stop(mut self) -> Vec<Chunk> {
         self.threads.stop();
-        let mut parcels = Vec::from_iter(self.held.into_values().flatten());
+        let mut chunks = Vec::from_iter(self.held.into_values().flatten());
         while let Some((run, outcome)) = self.threads.take_written() {
-            parcels.extend(run.parcels);
-            parcels.extend(outcome.ok().flatten());
+            chunks.extend(run.chunks);
+            chunks.extend(outcome.ok().flatten());
         }
-        parcels
+        chunks
     }
 
     /// Marks the logs whose appends will bypass the WAL, and lets them wait for a thread.
-    fn choose(&mut self, backlog: &VecDeque<Parcel>) {
+    fn choose(&mut self, backlog: &VecDeque<Chunk>) {
         let least = self.run_bytes_min;
-        let appends = || backlog.iter().flat_map(|parcel| &parcel.appends);
+        let appends = || backlog.iter().flat_map(|chunk| &chunk.appends);
         // A run needs two syncs. So a single batch is acknowledged sooner through the WAL.
         let is_busy =
             mem::take(&mut self.is_behind) || !self.is_idle() || appends().nth(1).is_some() || least < BLOCK;
         if !is_busy
-            || backlog.iter().map(|parcel| parcel.piece.len()).sum::<usize>() < least
+            || backlog.iter().map(|chunk| chunk.piece.len()).sum::<usize>() < least
             || self.is_paused()
         {
             return;
@@ -203,7 +198,7 @@ impl Bypass {
     }
 
     /// Gives the waiting logs to the idle threads.
-    fn start_runs(&mut self, backlog: &mut VecDeque<Parcel>, sequencer: &mut Sequencer) {
+    fn start_runs(&mut self, backlog: &mut VecDeque<Chunk>, sequencer: &mut Sequencer) {
         while self.threads.has_idle()
             && let Some(log) = self.waiting.pop_front()
         {
@@ -219,37 +214,37 @@ impl Bypass {
         if !can_bypass(log) || self.is_paused() || !self.threads.grow() {
             return None;
         }
-        let (parcels, mut bytes) = (self.held.get_mut(&log.id())?, 0);
+        let (chunks, mut bytes) = (self.held.get_mut(&log.id())?, 0);
         // Replay reads the outcome of a marker from the WAL, so a marker ends the run.
-        let appends = parcels.iter().flat_map(|parcel| &parcel.appends).take(RUN_BATCHES).take_while(|it| {
+        let appends = chunks.iter().flat_map(|chunk| &chunk.appends).take(RUN_BATCHES).take_while(|it| {
             bytes += it.header.length;
             bytes - it.header.length < RUN_BYTES && !it.header.is_control()
         });
         let places = sequencer.preview(log.id(), appends.map(|it| (&it.header, it.stamp)));
-        (!places.is_empty()).then(|| Run { log: log.clone(), parcels: mem::take(parcels), places })
+        (!places.is_empty()).then(|| Run { log: log.clone(), chunks: mem::take(chunks), places })
     }
 
     /// Holds back the appends of logs that have a run, and adds the others to the backlog.
-    fn route(&mut self, parcel: Parcel, backlog: &mut VecDeque<Parcel>) {
-        let is_headers = parcel.is_headers();
+    fn route(&mut self, chunk: Chunk, backlog: &mut VecDeque<Chunk>) {
+        let is_headers = chunk.is_headers();
         let holder = |append: &Append| (append.log.is_bypassing() && !is_headers).then(|| append.log.id());
-        let first = parcel.appends.first().and_then(holder);
-        if parcel.appends.iter().all(|append| holder(append) == first) {
+        let first = chunk.appends.first().and_then(holder);
+        if chunk.appends.iter().all(|append| holder(append) == first) {
             return match first {
-                Some(log) => self.held.entry(log).or_default().push(parcel),
-                None => backlog.push_back(parcel),
+                Some(log) => self.held.entry(log).or_default().push(chunk),
+                None => backlog.push_back(chunk),
             };
         }
         let mut groups: SortedMap<_, Vec<Append>> = SortedMap::new();
-        parcel.appends.into_iter().for_each(|append| groups.entry(holder(&append)).or_default().push(append));
+        chunk.appends.into_iter().for_each(|append| groups.entry(holder(&append)).or_default().push(append));
         for appends in groups.into_values() {
-            let part = self.copy(&parcel.piece, appends);
+            let part = self.copy(&chunk.piece, appends);
             self.route(part, backlog);
         }
     }
 
-    /// Copies some batches of a piece into a new parcel.
-    fn copy(&mut self, from: &Piece, mut appends: Vec<Append>) -> Parcel {
+    /// Copies some batches of a piece into a new chunk.
+    fn copy(&mut self, from: &Piece, mut appends: Vec<Append>) -> Chunk {
         let len = appends.iter().map(|append| append.header.length).sum::<usize>().next_multiple_of(BLOCK);
         self.spare.take_if(|spare| spare.len() < len);
         let mut piece = self.spare.get_or_insert_with(|| self.arena.piece(len)).split_to(len);
@@ -261,6 +256,6 @@ impl Bypass {
             at += batch.len();
         }
         piece.as_mut_slice()[at..].fill(0);
-        Parcel::new(piece, appends)
+        Chunk::new(piece, appends)
     }
 }

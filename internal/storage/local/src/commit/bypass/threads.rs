@@ -14,26 +14,26 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::{
     commit::{
-        append_queue::{Append, Parcel},
+        append_queue::{Append, Chunk},
         sequencer::Placed,
     },
     flush::RunWriter,
     log::LocalLog,
     segment::UnflushedBatch,
-    wal::{Doorbell, Piece},
+    wal::{Piece, Wakeup},
 };
 
 /// Batches for the end of a log.
 pub(super) struct Run {
     pub(super) log: Arc<LocalLog>,
     /// After the write, these are the batches that were not written.
-    pub(super) parcels: Vec<Parcel>,
+    pub(super) chunks: Vec<Chunk>,
     /// The places of the first batches. Only these are written.
     pub(super) places: Vec<Placed>,
 }
 
 /// The headers of the batches that are durable now. `None` if the log takes no run, so that nothing was written.
-pub(super) type Outcome = io::Result<Option<Parcel>>;
+pub(super) type Outcome = io::Result<Option<Chunk>>;
 
 /// The threads. Dropping them waits for their runs.
 pub(crate) struct BypassThreads {
@@ -46,9 +46,9 @@ pub(crate) struct BypassThreads {
 }
 
 struct Shared {
-    queues: Mutex<Queues>,
+    append_queues: Mutex<Queues>,
     wake: Condvar,
-    doorbell: Arc<Doorbell>,
+    wakeup: Arc<Wakeup>,
 }
 
 #[derive(Default)]
@@ -59,13 +59,13 @@ struct Queues {
 }
 
 impl BypassThreads {
-    /// At most `max` threads will start. They ring the doorbell after each run.
+    /// At most `max` threads will start. They wake the WAL thread after each run.
     pub(crate) fn new(
         max: usize,
         new_writer: impl Fn() -> RunWriter + Send + 'static,
-        doorbell: Arc<Doorbell>,
+        wakeup: Arc<Wakeup>,
     ) -> Self {
-        let shared = Arc::new(Shared { queues: Mutex::default(), wake: Condvar::new(), doorbell });
+        let shared = Arc::new(Shared { append_queues: Mutex::default(), wake: Condvar::new(), wakeup });
         Self { new_writer: Box::new(new_writer), shared, threads: Vec::new(), max, runs: 0 }
     }
 
@@ -86,7 +86,7 @@ impl BypassThreads {
 
     pub(super) fn write(&mut self, run: Run) {
         self.runs += 1;
-        self.shared.queues.lock().waiting.push_back(run);
+        self.shared.append_queues.lock().waiting.push_back(run);
         self.shared.wake.notify_one();
     }
 
@@ -96,15 +96,15 @@ impl BypassThreads {
     }
 
     pub(super) fn has_written(&self) -> bool {
-        !self.shared.queues.lock().written.is_empty()
+        !self.shared.append_queues.lock().written.is_empty()
     }
 
     pub(super) fn take_written(&mut self) -> Option<(Run, Outcome)> {
-        self.shared.queues.lock().written.pop_front().inspect(|_| self.runs -= 1)
+        self.shared.append_queues.lock().written.pop_front().inspect(|_| self.runs -= 1)
     }
 
     pub(super) fn stop(&mut self) {
-        self.shared.queues.lock().is_stopping = true;
+        self.shared.append_queues.lock().is_stopping = true;
         self.shared.wake.notify_all();
         // The threads report a panic as the outcome of its run.
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
@@ -122,15 +122,17 @@ impl Shared {
         while let Some(mut run) = self.next() {
             let outcome = catch_unwind(AssertUnwindSafe(|| run.write(&mut writer)));
             let outcome = outcome.unwrap_or_else(|panic| Err(panicked(panic.as_ref())));
-            self.queues.lock().written.push_back((run, outcome));
-            self.doorbell.ring();
+            self.append_queues.lock().written.push_back((run, outcome));
+            self.wakeup.wake();
         }
     }
 
     fn next(&self) -> Option<Run> {
-        let mut queues = self.queues.lock();
-        self.wake.wait_while(&mut queues, |queues| queues.waiting.is_empty() && !queues.is_stopping);
-        queues.waiting.pop_front()
+        let mut append_queues = self.append_queues.lock();
+        self.wake.wait_while(&mut append_queues, |append_queues| {
+            append_queues.waiting.is_empty() && !append_queues.is_stopping
+        });
+        append_queues.waiting.pop_front()
     }
 }
 
@@ -138,42 +140,42 @@ impl Run {
     fn write(&mut self, writer: &mut RunWriter) -> Outcome {
         self.set_places();
         let written = writer.write_bypassed(&self.log, &self.new_batches())?;
-        Ok(written.map(|(count, reached)| Parcel { bypassed: Some(reached), ..self.take_headers(count) }))
+        Ok(written.map(|(count, reached)| Chunk { bypassed: Some(reached), ..self.take_headers(count) }))
     }
 
     fn set_places(&mut self) {
         let mut places = self.places.iter();
-        for Parcel { piece, appends, .. } in &mut self.parcels {
+        for Chunk { piece, appends, .. } in &mut self.chunks {
             appends.iter_mut().zip(&mut places).for_each(|(append, placed)| append.set_place(piece, *placed));
         }
     }
 
     fn new_batches(&self) -> Vec<UnflushedBatch<'_>> {
         let appended_at = self.log.view(|view| view.appended_at);
-        let batches = self.parcels.iter().flat_map(|parcel| {
-            parcel.appends.iter().map(move |append| UnflushedBatch {
+        let batches = self.chunks.iter().flat_map(|chunk| {
+            chunk.appends.iter().map(move |append| UnflushedBatch {
                 base: append.header.base_offset,
                 next: append.header.next_offset(),
                 max_timestamp: append.header.max_timestamp,
                 appended_at,
-                bytes: &parcel.piece.as_slice()[append.range()],
+                bytes: &chunk.piece.as_slice()[append.range()],
             })
         });
         batches.take(self.places.len()).collect()
     }
 
-    /// Moves the first `count` appends into a parcel of headers.
-    fn take_headers(&mut self, mut count: usize) -> Parcel {
-        let mut into = Parcel::new(Piece::standalone(count * HEADER_SIZE), Vec::with_capacity(count));
-        for parcel in &mut self.parcels {
-            for append in parcel.appends.drain(..parcel.appends.len().min(count)) {
-                let (at, header) = (into.appends.len() * HEADER_SIZE, &parcel.piece.as_slice()[append.at..]);
+    /// Moves the first `count` appends into a chunk of headers.
+    fn take_headers(&mut self, mut count: usize) -> Chunk {
+        let mut into = Chunk::new(Piece::standalone(count * HEADER_SIZE), Vec::with_capacity(count));
+        for chunk in &mut self.chunks {
+            for append in chunk.appends.drain(..chunk.appends.len().min(count)) {
+                let (at, header) = (into.appends.len() * HEADER_SIZE, &chunk.piece.as_slice()[append.at..]);
                 into.piece.as_mut_slice()[at..][..HEADER_SIZE].copy_from_slice(&header[..HEADER_SIZE]);
                 into.appends.push(Append { at, ..append });
                 count -= 1;
             }
         }
-        self.parcels.retain(|parcel| !parcel.appends.is_empty());
+        self.chunks.retain(|chunk| !chunk.appends.is_empty());
         into
     }
 }

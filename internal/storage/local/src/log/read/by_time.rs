@@ -313,7 +313,7 @@ impl<'a> Search<'a> {
         let mut walk = Walk::new(&self.file, self.len, start.is_none().then_some(base))
             .starting_at(start.unwrap_or(0))
             .with_gaps(self.segment.has_gaps())
-            .with_list(BatchList::new(base, self.segment.seal(), self.offsets.clone()));
+            .with_list(BatchList::new(base, self.segment.digest(), self.offsets.clone()));
         let (mut next, mut is_damaged) = (base, false);
         loop {
             match walk.next()? {

@@ -1,7 +1,7 @@
 //! Checks the bytes that are read from segments, and describes the errors of reading them.
 //!
 //! The CRC of a batch covers neither its base offset nor its leader epoch. The offset must follow the previous batch, or match the
-//! [seal](ottla_storage_files::segment::digest). The epoch comes from the log's history, so a wrong one is corrected in the copy.
+//! [digest](ottla_storage_files::segment::Digest). The epoch comes from the log's history, so a wrong one is corrected in the copy.
 
 use std::io;
 
@@ -115,8 +115,8 @@ impl Readers {
     }
 
     pub(crate) fn batch_list(&self, segment: &Segment) -> io::Result<BatchList> {
-        let index = if segment.seal().is_some() { self.index(segment, Part::Index)? } else { None };
-        Ok(BatchList::new(segment.base(), segment.seal(), index))
+        let index = if segment.digest().is_some() { self.index(segment, Part::Index)? } else { None };
+        Ok(BatchList::new(segment.base(), segment.digest(), index))
     }
 }
 
@@ -214,7 +214,7 @@ pub(super) fn check_crc(file: &LogFile, at: u64, header: &BatchHeader) -> Result
     if crc_matches(file, at, header)? { Ok(()) } else { Err(SegmentError::damaged(at, WRONG_CRC)) }
 }
 
-/// Whether damage may have raised the base offset of a batch in a cleaned segment without a seal. That looks like a gap before it.
+/// Whether damage may have raised the base offset of a batch in a cleaned segment without a digest. That looks like a gap before it.
 ///
 /// The previous batch ends at `expected`, if that is known. `next` reads the following header. If the two batches overlap,
 /// this one is suspect, unless it could not fit before the next one at any offset.

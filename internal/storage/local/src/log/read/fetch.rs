@@ -257,7 +257,7 @@ impl Readers {
                     // Some clients handle empty batches badly, so they get one only if nothing else follows.
                     let (end, len) = match segment.cleaned() {
                         Some(it) if request.offset < it.records_end && it.records_end < end => {
-                            let written = it.seal.map_or(0, |seal| seal.len).max(segment.len());
+                            let written = it.digest.map_or(0, |digest| digest.len).max(segment.len());
                             (it.records_end, segment.len().min(written.saturating_sub(HEADER_SIZE as u64)))
                         }
                         _ => (end, segment.len()),

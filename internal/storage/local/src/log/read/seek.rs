@@ -4,7 +4,7 @@
 //! From there on, each batch must begin at the offset after the previous one. If the index is wrong, an
 //! earlier entry leads to the batch. If the log is damaged, a later entry leads past the damage. Batches are
 //! never searched for at positions that no index entry names, because a producer can put bytes there that
-//! look like a batch. In a [sealed](ottla_storage_files::segment::digest) segment, the index leads past any damage.
+//! look like a batch. In a segment with a [digest](ottla_storage_files::segment::Digest), the index leads past any damage.
 
 use std::{io, sync::Arc};
 
@@ -91,7 +91,7 @@ impl<'a> Seek<'a> {
         self.seek(wanted, len)
     }
 
-    /// Finds a batch through the index alone, after the damage `what`. `None` unless a seal proves the index.
+    /// Finds a batch through the index alone, after the damage `what`. `None` unless a digest proves the index.
     fn seek_listed(
         &self,
         what: &'static str,
@@ -127,7 +127,7 @@ impl<'a> Seek<'a> {
     }
 
     fn list(&self) -> BatchList {
-        BatchList::new(self.log.segment.base(), self.log.segment.seal(), self.index.cloned())
+        BatchList::new(self.log.segment.base(), self.log.segment.digest(), self.index.cloned())
     }
 
     /// Finds a batch after the index entry for it failed.

@@ -57,12 +57,13 @@ impl Readers {
                 _ => (lens[at], needs_rebuild) = (0, true),
             }
         }
-        let mut seal = segment.seal();
+        let mut digest = segment.digest();
         // During a swap, the state of the new segment still has another name.
         if segment.has_gaps() && !is_swapping {
             match unless_missing(open(Part::Cleaned))? {
                 Some(file) => {
-                    seal = Cleaned::read_from(file.as_ref())?.and_then(|it| it.seal_for(Some(end))).or(seal)
+                    digest =
+                        Cleaned::read_from(file.as_ref())?.and_then(|it| it.digest_for(Some(end))).or(digest)
                 }
                 None => note(Part::Cleaned, base..end, LOST_CLEANED.into()),
             }
@@ -70,7 +71,7 @@ impl Readers {
         let (is_cleaned, interval) = (segment.has_gaps(), log.settings().index_interval_bytes.into());
         let mut is_damaged = false;
         let whole =
-            SegmentToVerify { base, end: Some(end), is_closed, is_cleaned, seal, files, lens, interval };
+            SegmentToVerify { base, end: Some(end), is_closed, is_cleaned, digest, files, lens, interval };
         whole.verify(&mut |finding| match finding.offsets {
             Some(mut offsets) => {
                 if !offsets.is_empty()

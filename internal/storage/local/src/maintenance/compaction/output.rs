@@ -10,7 +10,7 @@ use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{Access, DiskFile, FileKind, LogSettings};
 use ottla_storage_files::{
     disk::PIECE,
-    segment::{ActiveSegment, Cleaned, Part, Seal, add_batch, add_time_entry},
+    segment::{ActiveSegment, Cleaned, Digest, Part, add_batch, add_time_entry},
 };
 
 use super::{CleanError, Cleaner};
@@ -28,7 +28,7 @@ pub(super) struct Output<'a> {
     log: LogId,
     settings: &'a LogSettings,
     reached: ActiveSegment,
-    seal: Seal,
+    digest: Digest,
     batches: NewFile,
     offsets: NewFile,
     times: NewFile,
@@ -60,7 +60,7 @@ impl<'a> Output<'a> {
             log,
             settings,
             reached: ActiveSegment::empty(base),
-            seal: Seal::EMPTY,
+            digest: Digest::EMPTY,
             batches: batches?,
             offsets: offsets?,
             times: times?,
@@ -74,11 +74,11 @@ impl<'a> Output<'a> {
 
     pub(super) fn append(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> Result<(), CleanError> {
         // The offset index lists every batch. Only the time index follows `index.interval.bytes`.
-        if let Some(entry) = self.seal.add(self.reached.base, self.reached.len, header) {
+        if let Some(entry) = self.digest.add(self.reached.base, self.reached.len, header) {
             self.offsets.pending.extend_from_slice(&entry);
         }
         add_batch(&mut self.reached, self.settings, &header.into(), &mut Vec::new(), &mut self.times.pending);
-        self.reached.index_len = self.seal.index_len();
+        self.reached.index_len = self.digest.index_len();
         while let Some(part) = bytes.split_off(..PIECE - self.batches.pending.len()) {
             self.batches.pending.extend_from_slice(part);
             self.write_piece()?;
@@ -96,7 +96,7 @@ impl<'a> Output<'a> {
             self.append(&empty, &empty.to_bytes())?;
         }
         add_time_entry(&mut self.reached, &mut self.times.pending);
-        let cleaned = Cleaned { seal: Some(self.seal), ..cleaned };
+        let cleaned = Cleaned { digest: Some(self.digest), ..cleaned };
         let state = NewFile {
             pending: cleaned.encode(),
             ..NewFile::create(self.cleaner, self.log, self.reached.base, Part::Cleaned)?

@@ -132,8 +132,8 @@ impl Cleaner {
         while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
             keys.add(&batch, filter).map_err(unreadable)?;
         }
-        // The offsets of these keys are proven only at the end of a sealed segment.
-        while closed.segment.seal().is_some() && source.next()?.is_some() {}
+        // The offsets of these keys are proven only at the end of a segment with a digest.
+        while closed.segment.digest().is_some() && source.next()?.is_some() {}
         Ok(())
     }
 }

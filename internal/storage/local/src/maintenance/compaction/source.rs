@@ -8,7 +8,7 @@ use std::{
 use bytes::BytesMut;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, RecordBatch, batch::HEADER_SIZE};
 use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError, compaction::BatchVisibility};
-use ottla_storage_files::segment::{Part, Seal, crc_matches, file_name, may_follow};
+use ottla_storage_files::segment::{Digest, Part, crc_matches, file_name, may_follow};
 
 use super::{CleanError, Cleaner, plan::Closed};
 use crate::{
@@ -29,8 +29,8 @@ pub(super) struct Source<'a> {
     log: &'a LocalLog,
     closed: &'a Closed,
     file: LogFile,
-    /// The seal of the batches so far.
-    seal: Seal,
+    /// The digest of the batches so far.
+    digest: Digest,
     log_start: Offset,
     /// The position of the next batch.
     at: u64,
@@ -55,7 +55,7 @@ impl<'a> Source<'a> {
             log,
             closed,
             file: cleaner.readers.open_log(&closed.segment)?.with_backlog(cleaner.backlog()),
-            seal: Seal::EMPTY,
+            digest: Digest::EMPTY,
             log_start,
             at: 0,
             next: closed.segment.base(),
@@ -67,9 +67,9 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Avoids reading the deleted batches before a cut, unless the seal needs them. Call it before the first read.
+    /// Avoids reading the deleted batches before a cut, unless the digest needs them. Call it before the first read.
     pub(super) fn skip_to(&mut self, cut: Cut) {
-        if self.closed.segment.seal().is_none() {
+        if self.closed.segment.digest().is_none() {
             (self.at, self.next) = (cut.at, cut.offset);
         }
     }
@@ -87,7 +87,7 @@ impl<'a> Source<'a> {
                 return Ok(Some(batch));
             }
         }
-        if self.closed.segment.seal().is_some_and(|seal| seal != self.seal) {
+        if self.closed.segment.digest().is_some_and(|digest| digest != self.digest) {
             return Err(self.damaged(&"its batches are not those that compaction wrote"));
         }
         if self.next == self.closed.end { Ok(None) } else { Err(self.damaged(&"records are missing")) }
@@ -114,7 +114,7 @@ impl<'a> Source<'a> {
         let batch = batch
             .and_then(|batch| batch.check_crc().map(|()| batch))
             .map_err(|error| self.damaged(&error))?;
-        self.seal.add(self.closed.segment.base(), self.at, &header);
+        self.digest.add(self.closed.segment.base(), self.at, &header);
         (self.at, self.next, self.epoch) =
             (self.at + header.length as u64, header.next_offset(), header.leader_epoch);
         Ok(batch)

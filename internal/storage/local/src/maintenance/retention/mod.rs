@@ -1,8 +1,8 @@
 //! Retention: deletes old records, by the settings of their topics and by the limit for the whole disk.
 //!
 //! It has its own thread, because it may read the indexes of many segments, and because it waits until a new
-//! log start is durable. The keeper must not wait for that: the WAL thread may itself wait for a file that
-//! only the keeper can free.
+//! log start is durable. The checkpointer must not wait for that: the WAL thread may itself wait for a file that
+//! only the checkpointer can free.
 //!
 //! Records are deleted in whole segments, oldest first. The new log start is durable before a file is removed,
 //! so a crash never brings records back. If all records of a log are deleted, the flusher leaves the active

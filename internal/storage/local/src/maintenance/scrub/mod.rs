@@ -40,14 +40,14 @@ use crate::{
 /// Verifies files that do not belong to the store of logs.
 pub(crate) type OtherFiles = Box<dyn Fn(Pace<'_>) -> io::Result<()> + Send + Sync>;
 
-/// The state that the scrubber shares with the store and the keeper.
+/// The state that the scrubber shares with the store and the checkpointer.
 #[derive(Default)]
 pub(crate) struct ScrubState {
     pub(crate) damage: Arc<KnownDamage>,
     pub(crate) other_files: OnceLock<OtherFiles>,
-    /// Asks the keeper to verify the checkpoint. Only the keeper knows where that file must end.
+    /// Asks the checkpointer to verify the checkpoint. Only the checkpointer knows where that file must end.
     pub(crate) is_checkpoint_due: AtomicBool,
-    /// Asks the keeper to free the WAL files before this sequence.
+    /// Asks the checkpointer to free the WAL files before this sequence.
     pub(crate) free_wal_before: AtomicU64,
     /// The WAL files that a start would refuse although all records can still be read, with their sequences.
     damaged_wal: Mutex<Vec<(u64, Damage)>>,

@@ -25,7 +25,7 @@ impl Scrubber {
         let sealed = &self.files.sealed;
         let Some(file) = sealed.by_number(number) else { return Ok(()) };
         let verified = self.verify_sealed(file, rate);
-        // The keeper may have released the file meanwhile.
+        // The checkpointer may have released the file meanwhile.
         sealed.get(file.sequence).map_or(Ok(()), |_| verified)
     }
 

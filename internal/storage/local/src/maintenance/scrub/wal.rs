@@ -1,7 +1,7 @@
 //! Verifies the WAL files that a start would read. A quiet broker can keep its records there for weeks.
 //!
-//! If all records of a damaged file are also in memory or in segments, the keeper frees the file, and the damage is gone.
-//! If the keeper seals the file instead, the scrubber examines it as a sealed one.
+//! If all records of a damaged file are also in memory or in segments, the checkpointer frees the file, and the damage is gone.
+//! If the checkpointer seals the file instead, the scrubber examines it as a sealed one.
 
 use std::{
     io::{self, ErrorKind},

@@ -1,6 +1,6 @@
 //! Sealed files: WAL files that keep records until the flusher has time to sort them into segments.
 //!
-//! A start does not replay them, and nothing changes or reuses them. Only the keeper adds and releases them.
+//! A start does not replay them, and nothing changes or reuses them. Only the checkpointer adds and releases them.
 //! `docs/internals/unsorted.md` describes their life.
 
 mod kept;

@@ -1,4 +1,4 @@
-//! Retention, the flusher and the keeper record here how urgently the disk needs the space of sealed files.
+//! Retention, the flusher and the checkpointer record here how urgently the disk needs the space of sealed files.
 
 use std::{
     fs,

@@ -1,6 +1,6 @@
 //! Copies a database page by page: reads the committed pages of an open one, and builds a file from such pages.
 //!
-//! A seal has the number of its page, so the pages need no other framing. The sum in page 1 proves that a copy is complete.
+//! A trailer has the number of its page, so the pages need no other framing. The sum in page 1 proves that a copy is complete.
 
 use std::{
     fs::File,
@@ -19,7 +19,7 @@ use super::{
     guard::{Guard, position_of},
     journal::{self, Journal},
     ledger::SharedLedger,
-    seal::{BUILT, LOCK_PAGE, PAGE, Seal, number_in, term},
+    trailer::{BUILT, LOCK_PAGE, PAGE, Trailer, number_in, term},
     vfs,
 };
 use crate::database::{beside, files::real_disk};
@@ -92,8 +92,9 @@ impl<'a> CommittedPages<'a> {
 
     fn read_page(&self, page: &mut [u8], number: u32) -> io::Result<()> {
         let ledger = &self.versions.ledger;
-        let is_current =
-            |page: &[u8]| Seal::of(page, number).is_some_and(|seal| ledger.lock().is_current(number, seal));
+        let is_current = |page: &[u8]| {
+            Trailer::of(page, number).is_some_and(|trailer| ledger.lock().is_current(number, trailer))
+        };
         let frame = ledger.lock().in_journal.as_ref().and_then(|frames| frames.get(&number).copied());
         // A checkpoint may have copied the frame, and a shell may then have emptied the journal.
         if frame.is_some_and(|at| self.journal.read_at(page, at).is_ok() && is_current(page))
@@ -135,28 +136,33 @@ impl StateCopy {
     pub fn finish(self) -> io::Result<()> {
         let (mut first, head) = self.page(1)?;
         let mut sum = 0_u64;
-        // Outside WAL mode, nothing keeps the sum up to date. So the pages get the seals of a file that was just built.
+        // Outside WAL mode, nothing keeps the sum up to date. So the pages get the trailers of a file that was just built.
         for number in (2..=journal::number(&first, PAGE_COUNT_AT)).filter(|number| *number != LOCK_PAGE) {
-            let (page, seal) = self.page(number)?;
-            sum = sum.wrapping_add(term(number, seal.commit));
-            self.file
-                .write_all_at(&Seal { commit: BUILT, sum: 0 }.put_on(&page, number), position_of(number))?;
+            let (page, trailer) = self.page(number)?;
+            sum = sum.wrapping_add(term(number, trailer.commit));
+            self.file.write_all_at(
+                &Trailer { commit: BUILT, sum: 0 }.put_on(&page, number),
+                position_of(number),
+            )?;
         }
         if sum != head.sum {
             return Err(invalid("the pages of the state database belong to different commits"));
         }
         first[JOURNAL_MODE].fill(1);
-        self.file.write_all_at(&Seal { sum: 0, ..head }.put_on(&first, 1), 0)?;
+        self.file.write_all_at(&Trailer { sum: 0, ..head }.put_on(&first, 1), 0)?;
         self.file.sync_all()
     }
 
-    fn page(&self, number: u32) -> io::Result<([u8; PAGE], Seal)> {
+    fn page(&self, number: u32) -> io::Result<([u8; PAGE], Trailer)> {
         let mut page = [0; PAGE];
-        let seal = match self.file.read_exact_at(&mut page, position_of(number)) {
+        let trailer = match self.file.read_exact_at(&mut page, position_of(number)) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => None,
-            read => read.map(|()| Seal::of(&page, number))?,
+            read => read.map(|()| Trailer::of(&page, number))?,
         };
-        Ok((page, seal.ok_or_else(|| invalid(&format!("page {number} of the state database is missing")))?))
+        Ok((
+            page,
+            trailer.ok_or_else(|| invalid(&format!("page {number} of the state database is missing")))?,
+        ))
     }
 }
 

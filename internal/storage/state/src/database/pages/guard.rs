@@ -1,6 +1,6 @@
-//! Seals the pages that a connection writes, and verifies those that it reads. A bad page fails with `SQLITE_IOERR_DATA`.
+//! Adds a trailer to each page that a connection writes, and verifies each that it reads. A bad page fails with `SQLITE_IOERR_DATA`.
 //!
-//! A page gets its seal on the way into the journal, and a checkpoint copies it unchanged. SQLite writes other pages into the
+//! A page gets its trailer on the way into the journal, and a checkpoint copies it unchanged. SQLite writes other pages into the
 //! database only before the file is in WAL mode, while it is built.
 
 use std::cell::{Cell, OnceCell};
@@ -10,7 +10,7 @@ use rusqlite::ffi::{SQLITE_IOERR, SQLITE_IOERR_DATA};
 use super::{
     journal::{self, FRAME, FRAME_HEADER, HEADER},
     ledger::SharedLedger,
-    seal::{BUILT, PAGE, Seal, has_space_for_seal, promises_seals},
+    trailer::{BUILT, PAGE, Trailer, has_space_for_trailer, promises_trailers},
     vfs::{IoResult, PlainFile},
 };
 
@@ -19,9 +19,9 @@ const SHORTEST_PAGE: usize = 512;
 
 pub(crate) struct Guard {
     pub(super) database: PlainFile,
-    has_seals: Cell<bool>,
-    /// The seal of page 1 when it was last read.
-    pub(super) head: Cell<Seal>,
+    has_trailers: Cell<bool>,
+    /// The trailer of page 1 when it was last read.
+    pub(super) head: Cell<Trailer>,
     /// Only the connections of the writing process have one.
     ledger: OnceCell<SharedLedger>,
     /// The connection's snapshot includes at least this commit.
@@ -36,7 +36,7 @@ pub(crate) struct Guard {
 impl Guard {
     pub(super) fn new(database: PlainFile) -> Self {
         Self {
-            has_seals: Cell::new(database.len() == Ok(0)),
+            has_trailers: Cell::new(database.len() == Ok(0)),
             database,
             head: Cell::default(),
             ledger: OnceCell::new(),
@@ -58,12 +58,12 @@ impl Guard {
     }
 
     /// Prepares an empty file for the pages of an older format.
-    pub(crate) fn omit_seals(&self) {
-        self.has_seals.set(false);
+    pub(crate) fn omit_trailers(&self) {
+        self.has_trailers.set(false);
     }
 
-    pub(super) fn has_seals(&self) -> bool {
-        self.has_seals.get()
+    pub(super) fn has_trailers(&self) -> bool {
+        self.has_trailers.get()
     }
 
     pub(super) fn set_in_checkpoint(&self, is_in_checkpoint: bool) {
@@ -74,10 +74,10 @@ impl Guard {
         self.snapshot.set(self.ledger.get().map_or(0, |ledger| ledger.lock().commits()));
     }
 
-    /// The seal of a page in the database file. `None` if the page is damaged or cannot be read.
-    pub(super) fn stored_seal(&self, number: u32) -> Option<Seal> {
+    /// The trailer of a page in the database file. `None` if the page is damaged or cannot be read.
+    pub(super) fn stored_trailer(&self, number: u32) -> Option<Trailer> {
         let mut page = [0; PAGE];
-        self.database.read(&mut page, position_of(number)).ok().and_then(|()| Seal::of(&page, number))
+        self.database.read(&mut page, position_of(number)).ok().and_then(|()| Trailer::of(&page, number))
     }
 
     pub(super) fn read_database(&self, buf: &mut [u8], at: u64) -> IoResult<()> {
@@ -85,11 +85,11 @@ impl Guard {
         if at == 0 {
             self.note_header(buf);
         }
-        if !self.has_seals() || buf.len() < SHORTEST_PAGE {
+        if !self.has_trailers() || buf.len() < SHORTEST_PAGE {
             return read;
         }
         let number = number_at(at);
-        self.accept(read.ok().and_then(|()| Seal::of(buf, number)), number, false)
+        self.accept(read.ok().and_then(|()| Trailer::of(buf, number)), number, false)
     }
 
     pub(super) fn read_journal(&self, file: &PlainFile, buf: &mut [u8], at: u64) -> IoResult<()> {
@@ -104,10 +104,10 @@ impl Guard {
         if number == 1 {
             self.note_header(buf);
         }
-        if !self.has_seals() {
+        if !self.has_trailers() {
             return read;
         }
-        self.accept(read.ok().and_then(|()| Seal::of(buf, number)), number, true)
+        self.accept(read.ok().and_then(|()| Trailer::of(buf, number)), number, true)
     }
 
     /// A journal without a valid header and frames counts as empty. SQLite ignores it anyway, but a read-only connection
@@ -124,18 +124,21 @@ impl Guard {
         if at == 0 {
             self.note_header(bytes);
         }
-        if !self.has_seals() {
+        if !self.has_trailers() {
             return self.database.write(bytes, at);
         }
         let (page, number) = (bytes.try_into().map_err(|_| SQLITE_IOERR)?, number_at(at));
         if !self.is_in_checkpoint.get() {
-            let commit =
-                if number == 1 { Seal::unverified(page).commit.max(self.first_commit.get()) } else { BUILT };
-            return self.database.write(&Seal { commit, sum: 0 }.put_on(page, number), at);
+            let commit = if number == 1 {
+                Trailer::unverified(page).commit.max(self.first_commit.get())
+            } else {
+                BUILT
+            };
+            return self.database.write(&Trailer { commit, sum: 0 }.put_on(page, number), at);
         }
         self.database.write(page, at)?;
         if let Some(ledger) = self.ledger.get() {
-            let is_bad = Seal::of(page, number).is_none();
+            let is_bad = Trailer::of(page, number).is_none();
             ledger.lock().damage.set_page(number, is_bad);
         }
         Ok(())
@@ -143,7 +146,7 @@ impl Guard {
 
     /// SQLite appends a frame with two writes: its header, and then its page. Before the commit, it may write either one again.
     pub(super) fn write_journal(&self, file: &PlainFile, bytes: &[u8], at: u64) -> IoResult<()> {
-        if !self.has_seals() {
+        if !self.has_trailers() {
             return file.write(bytes, at);
         }
         let ledger = self.ledger.get().ok_or(SQLITE_IOERR)?;
@@ -157,9 +160,9 @@ impl Guard {
         }
         let page = <&[u8; PAGE]>::try_from(bytes)
             .ok()
-            .filter(|page| has_space_for_seal(page))
+            .filter(|page| has_space_for_trailer(page))
             .ok_or(SQLITE_IOERR)?;
-        let sealed = match self.frame.take() {
+        let with_trailer = match self.frame.take() {
             Some((header, page_at)) if page_at == at => {
                 let number = journal::number(&header, 0);
                 self.complete_ledger(ledger, number);
@@ -167,8 +170,8 @@ impl Guard {
             }
             _ => ledger.lock().rewrite_frame(at),
         };
-        let (seal, number) = sealed.ok_or(SQLITE_IOERR)?;
-        file.write(&seal.put_on(page, number), at)
+        let (trailer, number) = with_trailer.ok_or(SQLITE_IOERR)?;
+        file.write(&trailer.put_on(page, number), at)
     }
 
     /// The start does not read all pages of a large file, but the sum needs the commit number that a write replaces.
@@ -177,30 +180,30 @@ impl Guard {
             // SQLite overwrites a free page without reading it. If damage has changed its number, the sum shows that later.
             let mut page = [0; PAGE];
             let _ = self.database.read(&mut page, position_of(number));
-            ledger.lock().learn(number, Seal::unverified(&page).commit);
+            ledger.lock().learn(number, Trailer::unverified(&page).commit);
         }
     }
 
     /// No later header turns the verification off again.
     fn note_header(&self, header: &[u8]) {
-        self.has_seals.set(self.has_seals() || promises_seals(header));
+        self.has_trailers.set(self.has_trailers() || promises_trailers(header));
     }
 
-    fn accept(&self, mut seal: Option<Seal>, number: u32, is_in_journal: bool) -> IoResult<()> {
+    fn accept(&self, mut trailer: Option<Trailer>, number: u32, is_in_journal: bool) -> IoResult<()> {
         if let Some(mut ledger) = self.ledger.get().map(|ledger| ledger.lock()) {
-            seal = seal.filter(|seal| {
-                let is_from_earlier_journal = is_in_journal && seal.commit <= ledger.copied();
-                !is_from_earlier_journal && !ledger.is_outdated(number, seal.commit, self.snapshot.get())
+            trailer = trailer.filter(|trailer| {
+                let is_from_earlier_journal = is_in_journal && trailer.commit <= ledger.copied();
+                !is_from_earlier_journal && !ledger.is_outdated(number, trailer.commit, self.snapshot.get())
             });
-            match seal {
+            match trailer {
                 None if is_in_journal => ledger.damage.set_journal(true),
                 None => ledger.damage.set_page(number, true),
                 Some(_) => {}
             }
         }
-        let seal = seal.ok_or(SQLITE_IOERR_DATA)?;
+        let trailer = trailer.ok_or(SQLITE_IOERR_DATA)?;
         if number == 1 {
-            self.head.set(seal);
+            self.head.set(trailer);
         }
         Ok(())
     }

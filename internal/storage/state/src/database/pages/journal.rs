@@ -4,7 +4,7 @@ use std::io;
 
 use ottla_lean::SortedMap;
 
-use super::seal::{PAGE, Seal, checksum};
+use super::trailer::{PAGE, Trailer, checksum};
 
 /// Length of the file's header in bytes.
 pub const HEADER: usize = 32;
@@ -35,7 +35,7 @@ pub(crate) struct Journal {
 pub(crate) struct Frame {
     /// The position of the page in the journal.
     pub(crate) at: u64,
-    pub(crate) seal: Option<Seal>,
+    pub(crate) trailer: Option<Trailer>,
 }
 
 impl Journal {
@@ -54,14 +54,14 @@ impl Journal {
                 sums = checksum(checksum(sums, &frame[..8]), bytes);
                 let has_salt = frame[8..16] == header[16..24];
                 let is_valid = page > 0 && has_salt && sums == [number(frame, 16), number(frame, 20)];
-                let seal = Seal::of(bytes, page);
-                if !is_valid || seal.is_some_and(|seal| seal.commit > last) {
+                let trailer = Trailer::of(bytes, page);
+                if !is_valid || trailer.is_some_and(|trailer| trailer.commit > last) {
                     return Ok(journal);
                 }
-                uncommitted.push((page, Frame { at: at + FRAME_HEADER as u64, seal }));
+                uncommitted.push((page, Frame { at: at + FRAME_HEADER as u64, trailer }));
                 if size_at_commit(frame).is_some() {
                     journal.frames.extend(uncommitted.drain(..));
-                    journal.first_commit = journal.first_commit.or(seal.map(|seal| seal.commit));
+                    journal.first_commit = journal.first_commit.or(trailer.map(|trailer| trailer.commit));
                 }
                 at += FRAME as u64;
             }
@@ -72,7 +72,7 @@ impl Journal {
     }
 
     pub(crate) fn last_commit(&self) -> Option<u64> {
-        Some(self.frames.get(&1)?.seal?.commit)
+        Some(self.frames.get(&1)?.trailer?.commit)
     }
 }
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::{
     damage::PageDamage,
-    seal::{BUILT, LOCK_PAGE, Seal, term},
+    trailer::{BUILT, LOCK_PAGE, Trailer, term},
 };
 
 /// The commit number of a page that was not read yet.
@@ -17,15 +17,15 @@ pub(crate) type SharedLedger = Arc<Mutex<Ledger>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The seal of page 1 in the last commit.
-    head: Seal,
+    /// The trailer of page 1 in the last commit.
+    head: Trailer,
     /// The commit number of each page, from page 1 on.
     pages: Vec<u64>,
     copied: u64,
     /// The position in the journal and the number of each page that the open transaction has written.
     pending: Vec<(u64, u32)>,
-    /// The new seal of page 1 and the new number of pages, once the open transaction has written its last frame.
-    prepared: Option<(Seal, u32)>,
+    /// The new trailer of page 1 and the new number of pages, once the open transaction has written its last frame.
+    prepared: Option<(Trailer, u32)>,
     pub(super) damage: PageDamage,
     /// The position of each committed page in the journal. `None` until pages are [copied](super::copy).
     pub(super) in_journal: Option<HashMap<u32, u64>>,
@@ -34,7 +34,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn new(head: Seal, pages: Vec<u64>, copied: u64) -> Self {
+    pub(super) fn new(head: Trailer, pages: Vec<u64>, copied: u64) -> Self {
         Self { head, pages, copied, ..Self::default() }
     }
 
@@ -63,10 +63,10 @@ impl Ledger {
         }
     }
 
-    /// Whether a page with this seal is the last committed version.
-    pub(super) fn is_current(&mut self, number: u32, seal: Seal) -> bool {
-        self.learn(number, seal.commit);
-        seal.commit == self.commit_of(number)
+    /// Whether a page with this trailer is the last committed version.
+    pub(super) fn is_current(&mut self, number: u32, trailer: Trailer) -> bool {
+        self.learn(number, trailer.commit);
+        trailer.commit == self.commit_of(number)
     }
 
     /// The pages from `first` on that one of these commits was the last to write. An unread page counts for commit 0.
@@ -89,12 +89,12 @@ impl Ledger {
 
     /// Judges a page of the database file. `copied` is from before the read: a checkpoint may have been writing any page
     /// that a later commit has changed.
-    pub(super) fn judge_stored(&mut self, number: u32, seal: Option<Seal>, copied: u64) {
-        if let Some(seal) = seal {
-            self.learn(number, seal.commit);
+    pub(super) fn judge_stored(&mut self, number: u32, trailer: Option<Trailer>, copied: u64) {
+        if let Some(trailer) = trailer {
+            self.learn(number, trailer.commit);
         }
         let last = self.commit_of(number);
-        if seal.is_some_and(|seal| seal.commit == last) {
+        if trailer.is_some_and(|trailer| trailer.commit == last) {
             self.damage.set_page(number, false);
         } else if number != LOCK_PAGE && last <= copied && self.pending.iter().all(|(_, it)| *it != number) {
             self.damage.set_page(number, true);
@@ -108,29 +108,29 @@ impl Ledger {
         self.damage.set_journal(false);
     }
 
-    /// Returns the seal for a new frame. The last frame of a commit has a `page_count`. `None` unless that frame, and no
+    /// Returns the trailer for a new frame. The last frame of a commit has a `page_count`. `None` unless that frame, and no
     /// other, has page 1.
-    pub(super) fn append_frame(&mut self, at: u64, number: u32, page_count: Option<u32>) -> Option<Seal> {
+    pub(super) fn append_frame(&mut self, at: u64, number: u32, page_count: Option<u32>) -> Option<Trailer> {
         // A rollback to a savepoint discards frames.
         self.pending.truncate(self.pending.partition_point(|(earlier, _)| *earlier < at));
         self.pending.push((at, number));
-        let mut seal = self.next_seal()?;
+        let mut trailer = self.next_trailer()?;
         if let Some(count) = page_count {
             let changed: SortedSet<u32> = self.pending.iter().map(|(_, number)| *number).collect();
-            seal.sum =
+            trailer.sum =
                 changed.iter().filter(|number| **number <= count).fold(self.head.sum, |sum, number| {
-                    sum.wrapping_add(term(*number, seal.commit))
+                    sum.wrapping_add(term(*number, trailer.commit))
                         .wrapping_sub(term(*number, self.commit_of(*number)))
                 });
-            self.prepared = Some((seal, count));
+            self.prepared = Some((trailer, count));
         }
-        ((number == 1) == page_count.is_some()).then_some(seal)
+        ((number == 1) == page_count.is_some()).then_some(trailer)
     }
 
-    /// Returns the seal and the number of a page that the open transaction writes again.
-    pub(super) fn rewrite_frame(&self, at: u64) -> Option<(Seal, u32)> {
+    /// Returns the trailer and the number of a page that the open transaction writes again.
+    pub(super) fn rewrite_frame(&self, at: u64) -> Option<(Trailer, u32)> {
         let index = self.pending.binary_search_by_key(&at, |(at, _)| *at).ok()?;
-        Some((self.next_seal()?, self.pending[index].1))
+        Some((self.next_trailer()?, self.pending[index].1))
     }
 
     /// Returns the number of the commit, if the transaction has changed anything.
@@ -148,8 +148,8 @@ impl Ledger {
         Some(head.commit)
     }
 
-    fn next_seal(&self) -> Option<Seal> {
-        Some(Seal { commit: self.head.commit.checked_add(1)?, sum: 0 })
+    fn next_trailer(&self) -> Option<Trailer> {
+        Some(Trailer { commit: self.head.commit.checked_add(1)?, sum: 0 })
     }
 
     /// A page behind the end adds nothing to the sum, like one that was never changed.

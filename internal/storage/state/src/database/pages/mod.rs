@@ -1,14 +1,14 @@
 //! Detects damaged and outdated pages of the state database, and lost commits.
 //!
-//! Each page ends with a seal: a CRC, and the number of the commit that wrote it. Each commit ends with page 1, whose seal
+//! Each page ends with a trailer: a CRC, and the number of the commit that wrote it. Each commit ends with page 1, whose trailer
 //! also has a sum over the commit numbers of all pages. So the CRC shows a damaged page, the sum shows an outdated page, and
 //! the watermark shows an outdated page 1.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `seal`, `journal` | the formats |
+//! | `trailer`, `journal` | the formats |
 //! | `vfs` | passes SQLite's reads and writes to a guard; has all unsafe code |
-//! | `guard` | seals and verifies the pages of one connection |
+//! | `guard` | writes and verifies the trailers of one connection |
 //! | `ledger`, `damage` | the commit number of each page of an open database, and its known damage |
 //! | `verify`, `scrub` | read all pages: of a snapshot, and beside the writer |
 //! | `copy` | copies the changed pages, for a bucket |
@@ -19,7 +19,7 @@ mod guard;
 mod journal;
 mod ledger;
 mod scrub;
-mod seal;
+mod trailer;
 mod verify;
 pub(crate) mod vfs;
 
@@ -28,11 +28,11 @@ pub(crate) use self::{
     journal::Journal,
     ledger::SharedLedger,
     scrub::PageScrubber,
-    seal::{APPLICATION_ID, LOCK_PAGE, SEAL, SEALED_VERSION, term},
+    trailer::{APPLICATION_ID, LOCK_PAGE, TRAILER, TRAILERS_VERSION, term},
     verify::{Depth, verify},
 };
 pub use self::{
     copy::{CommittedPages, StateCopy},
     journal::{FRAME, FRAME_HEADER, HEADER, number},
-    seal::{PAGE, Seal, checksum},
+    trailer::{PAGE, Trailer, checksum},
 };

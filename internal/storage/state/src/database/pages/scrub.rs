@@ -19,7 +19,7 @@ use super::{
     damage::OUTDATED_PAGES,
     journal::Journal,
     ledger::SharedLedger,
-    seal::{PAGE, Seal},
+    trailer::{PAGE, Trailer},
 };
 use crate::database::{beside, files::direct_disk};
 
@@ -61,8 +61,8 @@ impl PageScrubber {
             let len = read_around_bad_blocks(file.as_ref(), buf, u64::from(first - 1) * PAGE as u64)?;
             buf[len..].fill(0);
             for (page, number) in buf.chunks(PAGE).zip(first..=count) {
-                let seal = Seal::of(page, number);
-                self.ledger.lock().judge_stored(number, seal, copied);
+                let trailer = Trailer::of(page, number);
+                self.ledger.lock().judge_stored(number, trailer, copied);
             }
         }
         let is_gone = unless_missing(fs::metadata(&self.path))?.is_none_or(|found| found.ino() != self.inode);
@@ -89,7 +89,7 @@ impl PageScrubber {
             // A shell can make a checkpoint and empty the journal.
             None => commits == copied || stored_commits(database)? >= commits,
         };
-        let is_bad = !has_all || journal.frames.values().any(|frame| frame.seal.is_none());
+        let is_bad = !has_all || journal.frames.values().any(|frame| frame.trailer.is_none());
         let mut ledger = self.ledger.lock();
         if ledger.copied() == copied {
             ledger.damage.set_journal(is_bad);
@@ -101,5 +101,5 @@ impl PageScrubber {
 fn stored_commits(database: &dyn DiskFile) -> io::Result<u64> {
     let mut piece = AlignedBuffer::new(PAGE);
     let len = read_around_bad_blocks(database, &mut piece[..PAGE], 0)?;
-    Ok(Seal::of(&piece[..len], 1).map_or(0, |seal| seal.commit))
+    Ok(Trailer::of(&piece[..len], 1).map_or(0, |trailer| trailer.commit))
 }

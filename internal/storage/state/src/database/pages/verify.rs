@@ -13,7 +13,7 @@ use super::{
     guard::Guard,
     journal::Journal,
     ledger::{Ledger, UNKNOWN},
-    seal::{BUILT, LOCK_PAGE, PAGE},
+    trailer::{BUILT, LOCK_PAGE, PAGE},
     vfs,
 };
 use crate::database::{beside, error::StateError, files::real_disk};
@@ -29,7 +29,7 @@ pub(crate) enum Depth {
 }
 
 /// Verifies the open transaction of a connection to `path` that has not written yet. The snapshot must include the commit
-/// `durable`. Returns `None` for a database without seals.
+/// `durable`. Returns `None` for a database without trailers.
 pub(crate) fn verify(
     db: &Connection,
     path: &Path,
@@ -58,7 +58,7 @@ pub(crate) fn verify(
 
 fn read_pages(guard: &Guard, mut journal: Journal, count: u32, reads_all: bool) -> Result<Ledger, String> {
     let head = guard.head.get();
-    if let Some((number, _)) = journal.frames.iter().find(|(_, frame)| frame.seal.is_none()) {
+    if let Some((number, _)) = journal.frames.iter().find(|(_, frame)| frame.trailer.is_none()) {
         return Err(format!("{} in its journal state.db-wal", bad_pages(*number, 1)));
     }
     // If the database file has the whole snapshot, a broker can restart the journal at any time.
@@ -67,19 +67,19 @@ fn read_pages(guard: &Guard, mut journal: Journal, count: u32, reads_all: bool) 
     }
     let copied = journal.first_commit.map_or(head.commit, |first| first - 1);
     // An interrupted checkpoint can tear any page that the journal has.
-    if guard.stored_seal(1).is_some_and(|stored| !(copied..=head.commit).contains(&stored.commit)) {
+    if guard.stored_trailer(1).is_some_and(|stored| !(copied..=head.commit).contains(&stored.commit)) {
         return Err("it does not match its journal state.db-wal; one of them is damaged or older".into());
     }
     let stored_count = guard.database.len().map_err(|_| "its length cannot be read")? / PAGE as u64;
     let (mut pages, mut first_bad, mut bad) = (Vec::new(), None, 0);
     for number in 1..=count {
         let commit = match journal.frames.get(&number) {
-            Some(frame) => frame.seal.map(|seal| seal.commit),
+            Some(frame) => frame.trailer.map(|trailer| trailer.commit),
             None if number == LOCK_PAGE => Some(BUILT),
             None if u64::from(number) > stored_count => {
                 return Err(format!("it ends before page {number} of {count}"));
             }
-            None if reads_all => guard.stored_seal(number).map(|seal| seal.commit),
+            None if reads_all => guard.stored_trailer(number).map(|trailer| trailer.commit),
             None => Some(UNKNOWN),
         };
         match commit {

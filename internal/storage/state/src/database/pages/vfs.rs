@@ -15,7 +15,7 @@ use rusqlite::{
     ffi::{self, SQLITE_IOERR, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_vfs},
 };
 
-use super::{guard::Guard, seal::SEAL};
+use super::{guard::Guard, trailer::TRAILER};
 
 /// The file control that asks for a connection's guard. SQLite keeps those up to 100 for itself.
 const GET_GUARD: c_int = 0x4f74;
@@ -46,7 +46,7 @@ pub(crate) fn name() -> &'static CStr {
     NAME
 }
 
-/// The guard of a connection. `None` if its pages have no seals.
+/// The guard of a connection. `None` if its pages have no trailers.
 pub(crate) fn guard(db: &Connection) -> Option<&Guard> {
     let mut guard: *const Guard = ptr::null();
     // SAFETY: only `control` answers this. The guard lives as long as the connection.
@@ -54,12 +54,12 @@ pub(crate) fn guard(db: &Connection) -> Option<&Guard> {
         ffi::sqlite3_file_control(db.handle(), ptr::null(), GET_GUARD, (&raw mut guard).cast());
         guard.as_ref()
     };
-    guard.filter(|guard| guard.has_seals())
+    guard.filter(|guard| guard.has_trailers())
 }
 
-/// Leaves space for seals in the pages of an empty database, or of the next copy that `VACUUM INTO` makes.
-pub(crate) fn reserve_seals(db: &Connection) {
-    let (control, mut bytes) = (ffi::SQLITE_FCNTL_RESERVE_BYTES, SEAL as c_int);
+/// Leaves space for trailers in the pages of an empty database, or of the next copy that `VACUUM INTO` makes.
+pub(crate) fn reserve_trailers(db: &Connection) {
+    let (control, mut bytes) = (ffi::SQLITE_FCNTL_RESERVE_BYTES, TRAILER as c_int);
     // SAFETY: this file control takes a pointer to an integer. It cannot fail.
     unsafe { ffi::sqlite3_file_control(db.handle(), ptr::null(), control, (&raw mut bytes).cast()) };
 }

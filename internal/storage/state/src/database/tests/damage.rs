@@ -6,7 +6,7 @@ use ottla_storage::{Random, SchemaStore, SeededRandom};
 use ottla_sweep::sample_or_full;
 
 use super::*;
-use crate::database::pages::{PAGE, SEAL};
+use crate::database::pages::{PAGE, TRAILER};
 
 const FILES: [&str; 4] = ["state.db", "state.db-wal", "state.db-shm", "state.mark"];
 const FRAME: usize = PAGE + 24;
@@ -75,11 +75,11 @@ fn execute(db: &StateDb, sql: String) -> impl Future<Output = Result<(), StateSt
 }
 
 #[test]
-fn no_flipped_bit_of_the_header_or_a_seal_passes() {
+fn no_flipped_bit_of_the_header_or_a_trailer_passes() {
     let fixture = Fixture::new();
     drop(fixture.create(0..1));
     fs::remove_file(fixture.file("state.mark")).unwrap();
-    for at in (0..100).chain(PAGE - SEAL..PAGE) {
+    for at in (0..100).chain(PAGE - TRAILER..PAGE) {
         for bit in 0..8 {
             fixture.flip("state.db", at, bit);
             let checked = StateDb::check(&fixture.path());

@@ -98,7 +98,7 @@ impl Files {
         })
     }
 
-    /// Lets the keeper replace the checkpoint if it is damaged.
+    /// Lets the checkpointer replace the checkpoint if it is damaged.
     pub fn suspect_checkpoint(&self) {
         self.store.scrub.is_checkpoint_due.store(true, Ordering::Release);
     }

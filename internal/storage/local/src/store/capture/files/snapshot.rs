@@ -1,6 +1,6 @@
 //! The files of one checkpoint.
 //!
-//! The keeper lists them before its next checkpoint. So the cleaner has not touched a segment that this one has as active,
+//! The checkpointer lists them before its next checkpoint. So the cleaner has not touched a segment that this one has as active,
 //! and no sealed file is released. A pinned segment stays readable when the cleaner replaces it. Retention needs no pin: the
 //! cut of the base comes later, and has the new log start.
 
@@ -118,7 +118,7 @@ impl Snapshot {
         Some(Self { groups, ends, coverage, checkpoint: written.file()? })
     }
 
-    /// The checkpoint as a file with one frame. It comes from the disk, because the keeper remembers no producers.
+    /// The checkpoint as a file with one frame. It comes from the disk, because the checkpointer remembers no producers.
     pub fn read_checkpoint(&self) -> io::Result<Vec<u8>> {
         let (mut bytes, mut whole) = (vec![0; self.checkpoint.1 as usize], Checkpoint::default());
         self.checkpoint.0.read_at(&mut bytes, 0)?;
@@ -259,7 +259,7 @@ fn add_segment(
         None => (segment.len(), segment.index_len(), segment.time_index_len()),
     };
     files.push(file(Part::Log, len, None));
-    files.push(file(Part::Index, index_len, segment.seal().map(|seal| seal.index_crc)));
+    files.push(file(Part::Index, index_len, segment.digest().map(|digest| digest.index_crc)));
     files.push(file(Part::TimeIndex, time_index_len, None));
     // Compaction removes a `.txnindex` before the checkpoint forgets it.
     if let Some(bytes) = segment.cleaned().map(|it| it.encode()) {
@@ -270,9 +270,9 @@ fn add_segment(
     }
 }
 
-/// One more than the CRC in a `.cleaned` file with a seal, or else 0.
+/// One more than the CRC in a `.cleaned` file with a digest, or else 0.
 fn generation(segment: &Segment) -> u64 {
-    let crc = segment.seal().and(segment.cleaned()).and_then(|it| it.encode().last_chunk().copied());
+    let crc = segment.digest().and(segment.cleaned()).and_then(|it| it.encode().last_chunk().copied());
     crc.map_or(0, |crc| u64::from(u32::from_le_bytes(crc)) + 1)
 }
 

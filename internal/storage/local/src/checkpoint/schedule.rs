@@ -1,4 +1,4 @@
-//! Decides when the keeper writes a checkpoint.
+//! Decides when the checkpointer writes a checkpoint.
 
 use std::time::Duration;
 
