@@ -1,4 +1,4 @@
-//! The real disk. The calls that differ between systems are in `system`.
+//! The real disk. The calls that differ between systems are in `platform`.
 //!
 //! A [`FileKind::Durable`] file is opened with O_DIRECT and O_DSYNC if the file system supports that.
 //! Otherwise a sync follows each write. [`RealDisk::probe`] finds out which applies by writing a block and

@@ -7,13 +7,13 @@
 //! All of these must hold. [`Checkpointer::checkpoint`] frees the file, and the ring then waits for its last `Arc`.
 //!
 //! 1. A newer file is active.
-//! 2. Each of its batches is in a synced segment, or deleted. A file that still has postponed batches is sealed instead, and leaves
-//!    the ring. The remover deletes it when the checkpoint no longer lists it and no backup pins it.
+//! 2. Each of its batches is in a synced segment, or deleted.
 //! 3. A durable checkpoint says that replay begins with a later file.
 //! 4. No reader uses it.
-//! 5. No backup holds it. A hold or a pin ends early if space is short.
+//! 5. No backup is copying it. A backup loses that right if the disk is nearly full, or the ring is half full.
 //!
-//! A free file of unusual length is deleted instead.
+//! Three kinds of files are deleted instead of reused: the short first file, the file of one large record, and a sealed file. A file is
+//! sealed if the flusher has left batches in it for later. The remover deletes it when no checkpoint lists it and no backup needs it.
 
 mod backup_hold;
 mod deleted_logs;

@@ -1,8 +1,7 @@
 //! The queues in which network threads leave batches for the next commit.
 //!
-//! Each network thread has its own append queue. It copies a batch into the open piece of arena memory and records
-//! the append, both under the append queue's lock. A commit takes everything from
-//! all append queues. A piece with its appends is a [`Chunk`].
+//! Each network thread has its own queue. Under that queue's lock, the thread copies a batch into the open piece of arena memory.
+//! A piece with its batches is a [`Chunk`]. A commit takes all chunks from all queues.
 
 use std::{ops::Range, sync::Arc};
 

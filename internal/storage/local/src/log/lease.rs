@@ -1,4 +1,5 @@
 //! The locks that protect the segments of a log. The table shows which locks each change needs.
+//! A segment's *names* are a mutex that keeps its file names from passing to another segment. A *swap* replaces old segments by a new one.
 //!
 //! | change | who makes it | what it needs |
 //! |---|---|---|
@@ -8,10 +9,12 @@
 //! | publish a run that has bypassed the WAL | the WAL thread | [`LocalLog::is_bypassing`] |
 //! | heal bytes in place | the scrubber, the bucket's copier | the segment's names to open it, and the [`WriteLock`] to write |
 //! | rebuild the indexes of a closed segment | a reader thread, the bucket's copier | its names |
+//! | bring back evicted files | the downloader | nothing, because no other thread changes a remote segment |
 //! | remove segments before the log start | retention | no swap in progress |
 //! | remove the files of a deleted log | the remover | a wait for the [`WriteLock`] |
 //!
 //! Only segments before the active one of the last checkpoint may be replaced or evicted, because recovery could still cut later ones.
+//! A replaced segment must also end before the last stable offset. Recovery needs no lock, because no other thread runs yet.
 //! A cleaner holds the lease for a whole round, which can take hours. So the other changes do not need it, and retention never waits for it.
 //!
 //! A thread takes locks in this order, and may skip any:

@@ -2,25 +2,26 @@
 //!
 //! The table shows what happens as a disk of 100 GiB fills, with a *limit* (`log.retention.disk.percent`) of 90.
 //! Other sizes and limits change it. Without a limit, eviction assumes 100, and the rows with * do not apply.
+//! A *step* is 1/16 of the space above the limit. *Dead* bytes in sealed files are those that no log needs.
 //!
 //! | free | rule | what happens |
 //! |---|---|---|
-//! | varies | sealed files hold more dead bytes than are free | Sorting becomes urgent, and producers wait for it. |
+//! | varies | sealed files hold more dead bytes than live ones, or than are free | Sorting becomes urgent, and producers wait for it. |
 //! | 32.5 GiB | 75 % of the limit is used | Eviction removes the oldest tiered segments that the bucket has. |
 //! | 15 GiB | 5 % of the disk before the limit, or earlier at 1/5 of the disk (4 GiB at most) | Downloads stop. |
 //! | varies * | a copy of the unsorted records would reach the next row | Sorting copies one step at a time. |
 //! | 10.6 GiB * | one step before the limit | Retention deletes the oldest expendable records. |
 //! | 10 GiB * | the limit | The remover hurries, and sorting frees dead records. |
-//! | 5 GiB * | half of the space above the limit | A large segment goes even with the newest records. Other logs stop waiting for a transaction, until the next row. |
-//! | 3.1 GiB * | 1/32 of the disk | A large segment that is too busy to shorten can only go as a whole. |
+//! | 5 GiB * | half of the space above the limit | A large segment goes even with the newest records. Other logs stop waiting for a transaction. |
+//! | 3.1 GiB * | 1/32 of the disk | A large segment that is too busy to shorten or that has an open transaction can only go as a whole. |
 //! | 1 GiB | 128 WAL files | The flusher postpones no log, and sorting is urgent. |
 //! | 1 GiB | fixed | No WAL file is held for a backup. |
 //! | 64 MiB | or 1/16 of a small disk | Compaction stops. Retention's copies stop at 1/8 of that. |
-//! | 32 MiB | 4 WAL files | An empty ring begins without a short file. |
+//! | 32 MiB | 4 WAL files | A first start skips the small WAL file that speeds up the first record. |
 //! | varies | the record and one WAL file | A record that needs a WAL file of its own is refused. |
-//! | 0 | a write or the reserve finds no space or inode | The disk is full: records and new topics are refused. Dead letters may use 1/4 of the reserve, groups 1/2, and deletions all. Sorting has its own part. |
+//! | 0 | a write or the reserve finds no space or inode | The disk is full: records and new topics are refused. Dead letters may use the first quarter of the reserve, groups its first half, and deletions all. Sorting has its own part. |
 //!
-//! The disk takes records again when the reserve is complete, and [`Plan::reserve_bytes`] are free besides.
+//! The disk takes records again when the reserve is complete, and [`Plan::reserve_bytes`] and a few inodes are free besides.
 
 use ottla_storage_files::wal::{FILE_LEN, RING_BYTES_MAX};
 
@@ -30,7 +31,7 @@ pub(super) const RESERVE_MAX: u64 = 16 << 20;
 /// Sorting may add at most this many bytes to the reserve.
 pub(super) const SORTING_MAX: u64 = 512 << 20;
 /// How many bytes of the reserve are released at a time.
-pub(super) const STEP: u64 = 1 << 20;
+pub(super) const RESERVE_STEP: u64 = 1 << 20;
 /// The reserve has space for this many files: for copies whose files are not free yet, for a directory, and for the ring.
 const RESERVE_FILES: u64 = 8;
 /// This many steps of the newest records stay even above the limit, so that consumers get them.
@@ -160,7 +161,7 @@ impl DiskUsage {
             fits_short_file: free >= 4 * wal_file_len,
             large_file_max: free.saturating_sub(wal_file_len),
             default_ring_bytes: (size / 20).clamp(32 << 20, RING_BYTES_MAX),
-            reserve_bytes: (size / 64).clamp(RESERVE_MIN, RESERVE_MAX).next_multiple_of(STEP),
+            reserve_bytes: (size / 64).clamp(RESERVE_MIN, RESERVE_MAX).next_multiple_of(RESERVE_STEP),
         };
         let known = percent.zip(records).filter(|_| size > 0);
         Plan { delete: known.map(|(percent, records)| self.deletion(percent, records, &plan)), ..plan }

@@ -37,7 +37,7 @@ use ottla_storage_state::DiskReserve;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::plan::{DiskUsage, SORTING_MAX, STEP};
+use super::plan::{DiskUsage, RESERVE_STEP, SORTING_MAX};
 
 /// Created and removed to test whether there is space.
 const TRIAL_FILE: &str = "state.db-reserve.trial";
@@ -150,7 +150,7 @@ impl Space {
     /// reserve. Starts the thread that tests for space.
     pub(crate) fn started(self: &Arc<Self>) -> io::Result<()> {
         let mut reserve = self.reserve.lock();
-        while self.is_full() && reserve.held < self.wanted_bytes() && reserve.grow(STEP).is_ok() {}
+        while self.is_full() && reserve.held < self.wanted_bytes() && reserve.grow(RESERVE_STEP).is_ok() {}
         drop(reserve);
         if self.is_full() {
             self.report_full(None);
@@ -198,7 +198,8 @@ impl Space {
     /// Raises the part of the reserve for sorting to `bytes`. `None` gives that part up.
     pub(crate) fn reserve_for_sorting(&self, bytes: Option<u64>) {
         let before = self.sorting_bytes.load(Ordering::Relaxed);
-        let after = bytes.map_or(0, |bytes| bytes.min(SORTING_MAX).next_multiple_of(STEP).max(before));
+        let after =
+            bytes.map_or(0, |bytes| bytes.min(SORTING_MAX).next_multiple_of(RESERVE_STEP).max(before));
         // The flusher must not wait for an allocation. It calls again soon.
         if after != before
             && let Some(_reserve) = self.reserve.try_lock()
@@ -222,7 +223,7 @@ impl Space {
             Purpose::Sorting => self.whole,
         };
         let mut reserve = self.reserve.lock();
-        let left = reserve.held.saturating_sub(STEP).max(keep);
+        let left = reserve.held.saturating_sub(RESERVE_STEP).max(keep);
         left < reserve.held && reserve.cut(left).is_ok()
     }
 
@@ -361,9 +362,9 @@ impl Reserve {
             return Ok(());
         }
         // btrfs frees an extent only as a whole, so each step needs one of its own.
-        let mut steps = (0..more).step_by(STEP as usize);
-        let grown =
-            steps.try_for_each(|done| allocate(file.as_ref(), self.held + done, STEP.min(more - done)));
+        let mut steps = (0..more).step_by(RESERVE_STEP as usize);
+        let grown = steps
+            .try_for_each(|done| allocate(file.as_ref(), self.held + done, RESERVE_STEP.min(more - done)));
         match grown {
             Ok(()) => self.held += more,
             // A part may have been allocated.
@@ -399,7 +400,7 @@ impl DiskReserve for Space {
 
     fn await_space_for_page(&self) -> bool {
         let (now, mut reserve) = (self.clock.monotonic(), self.reserve.lock());
-        match self.try_space(&self.root, STEP) {
+        match self.try_space(&self.root, RESERVE_STEP) {
             Ok(()) => {
                 let (since, faults) = reserve
                     .faults_with_space

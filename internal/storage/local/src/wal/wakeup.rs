@@ -55,17 +55,17 @@ mod tests {
 
     #[test]
     fn a_bell_that_rings_before_the_sleep_is_heard() {
-        let bell = Arc::new(Wakeup::default());
+        let wakeup = Arc::new(Wakeup::default());
         let work = Arc::new(AtomicBool::new(false));
         let ringer = {
-            let (bell, work) = (bell.clone(), work.clone());
+            let (wakeup, work) = (wakeup.clone(), work.clone());
             thread::spawn(move || {
                 work.store(true, Ordering::SeqCst);
-                bell.wake();
+                wakeup.wake();
             })
         };
         while !work.load(Ordering::SeqCst) {
-            bell.sleep_unless(|| work.load(Ordering::SeqCst));
+            wakeup.sleep_unless(|| work.load(Ordering::SeqCst));
         }
         ringer.join().unwrap();
     }
