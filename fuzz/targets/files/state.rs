@@ -16,7 +16,7 @@ const JOURNAL_FILE: &str = "state.db-wal";
 const WITHOUT_TRAILERS: &[u8] = include_bytes!("../../../internal/storage/local/tests/golden/v4/state.db");
 
 /// The same database and its journal, after the migration and some commits.
-static TRAILERED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
+static WITH_TRAILERS: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join(STATE_FILE), WITHOUT_TRAILERS).unwrap();
     let db = StateDb::open(&dir.path().join(STATE_FILE), Arc::new(|_| {})).unwrap();
@@ -31,9 +31,9 @@ pub fn without_trailers(input: &[u8]) -> bool {
 }
 
 /// The checksums are corrected, unless the length of the input is odd.
-pub fn with_trailer(input: &[u8]) -> bool {
-    let mut both = changed(&TRAILERED.concat(), input);
-    let (database, frames) = both.split_at_mut(TRAILERED[0].len());
+pub fn with_trailers(input: &[u8]) -> bool {
+    let mut both = changed(&WITH_TRAILERS.concat(), input);
+    let (database, frames) = both.split_at_mut(WITH_TRAILERS[0].len());
     if input.len().is_multiple_of(2) {
         database.as_chunks_mut().0.iter_mut().zip(1..).for_each(|(page, number)| renew_trailer(page, number));
         let mut sums = checksum([0; 2], &frames[..24]);

@@ -37,11 +37,13 @@ pub(crate) struct RunWriter {
 }
 
 impl RunWriter {
-    /// Another writer, which may grow segments on a full disk.
-    pub(super) fn with_sorting_reserve(&self) -> Self {
-        let files = Arc::new(self.files.permit(Some(IoPermission::UseSortingReserve)));
-        let writer = SegmentWriter::new(files.clone(), self.writer.padded.clone(), self.writer.direct_min);
-        Self { queues: self.queues.clone(), files, writer, run_bytes: self.run_bytes }
+    /// Lets this writer grow segments on a full disk while `work` runs.
+    pub(super) fn with_sorting_reserve<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.writer.files = Arc::new(self.files.permit(Some(IoPermission::UseSortingReserve)));
+        let ordinary = mem::replace(&mut self.files, self.writer.files.clone());
+        let done = work(self);
+        (self.files, self.writer.files) = (ordinary.clone(), ordinary);
+        done
     }
 
     /// The settings for writing the segments of a log. The limit for the whole disk may lower `segment.bytes`.

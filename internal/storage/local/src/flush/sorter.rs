@@ -206,7 +206,7 @@ impl Sorter {
             let bytes = if self.load_piece(backlog) {
                 PIECE
             } else if self.policy.sorts_on_full_disk(&self.load) {
-                self.sort_run(&log, &mut writer.with_sorting_reserve(), backlog)?
+                writer.with_sorting_reserve(|writer| self.sort_run(&log, writer, backlog))?
             } else {
                 self.sort_run(&log, writer, backlog)?
             };

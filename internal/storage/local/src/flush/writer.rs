@@ -45,10 +45,10 @@ pub(crate) struct WriteMode {
 
 /// Writes to active segments. The caller holds the log's write lock.
 pub(crate) struct SegmentWriter {
-    files: Arc<SegmentFiles>,
+    pub(super) files: Arc<SegmentFiles>,
     pub(super) padded: Arc<PaddedLogs>,
     /// Outside a turn, only runs of at least this many bytes go past the page cache.
-    pub(super) direct_min: u64,
+    direct_min: u64,
     direct: DirectWriter,
     /// Ranges on their way to the disk: log, segment, position, length. This holds no open files, because
     /// those would keep the space of removed segments occupied.

@@ -171,7 +171,7 @@ impl DiskUsage {
     fn eviction(self) -> EvictionPlan {
         let limit =
             if self.size == 0 { u64::MAX / 2 } else { self.size / 100 * self.percent.map_or(100, u64::from) };
-        let used = self.size.saturating_sub(self.free + self.freeing);
+        let used = self.size.saturating_sub(self.free).saturating_sub(self.freeing);
         let room = limit.saturating_sub(used).max(self.free / 4);
         // The last quarter takes new records while the bucket is behind.
         let excess = used.saturating_sub(limit / 100 * 75);

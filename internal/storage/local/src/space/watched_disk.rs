@@ -17,7 +17,7 @@ use std::{
     os::{fd::BorrowedFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -189,7 +189,8 @@ impl Disk for WatchedDisk {
         let role = self.watch.role(path);
         let open = || self.inner.open(path, access, kind);
         let inner = if access == Access::CreateNew { self.create(role, open) } else { open() }?;
-        Ok(Arc::new(WatchedFile { inner, role, watch: self.watch.clone(), may_sort: false }))
+        let watch = self.watch.clone();
+        Ok(Arc::new_cyclic(|this| WatchedFile { this: this.clone(), ordinary: None, inner, role, watch }))
     }
 
     fn with_permission(&self, permission: IoPermission) -> Option<Arc<dyn Disk>> {
@@ -255,7 +256,9 @@ impl Disk for WatchedDisk {
 
 #[derive(Clone, Debug)]
 struct WatchedFile {
-    may_sort: bool,
+    this: Weak<Self>,
+    /// Set in a handle that may use the reserve for sorting. It keeps the cached handle in use, so that the remover spares the file.
+    ordinary: Option<Arc<Self>>,
     inner: Arc<dyn DiskFile>,
     role: Role,
     watch: Arc<Watch>,
@@ -277,7 +280,7 @@ impl DiskFile for WatchedFile {
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
         let _pending = self.watch.pending.begin_write();
         match self.role {
-            Role::Segment => self.watch.check_growth(self.role.purpose(self.may_sort))?,
+            Role::Segment => self.watch.check_growth(self.role.purpose(self.ordinary.is_some()))?,
             Role::Wal => self.watch.check_place_if_due()?,
             Role::Other => {}
         }
@@ -287,7 +290,7 @@ impl DiskFile for WatchedFile {
         }
         // A start rewrites the end of the WAL. A copy-on-write file system needs space for that.
         let is_rewrite = self.role == Role::Wal && self.watch.is_recovering();
-        let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose(self.may_sort) };
+        let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose(self.ordinary.is_some()) };
         self.watch.with_space(purpose, || self.inner.write_all_at(bufs, at))
     }
 
@@ -320,7 +323,7 @@ impl DiskFile for WatchedFile {
 
     fn with_permission(&self, permission: IoPermission) -> Option<Arc<dyn DiskFile>> {
         (permission == IoPermission::UseSortingReserve)
-            .then(|| Arc::new(Self { may_sort: true, ..self.clone() }) as _)
+            .then(|| Arc::new(Self { ordinary: self.this.upgrade(), ..self.clone() }) as _)
     }
 }
 
@@ -400,7 +403,9 @@ mod tests {
         let (Data { dir, failing, space, .. }, clock) = (data(false), Arc::new(ManualClock::at(0)));
         let disk = WatchedDisk::new(Arc::new(failing), space, clock.clone(), dir.path(), WAL_FILE_BYTES);
         let inner = Arc::new(SlowFile(clock, disk.clone()));
-        WatchedFile { inner, role: Role::Segment, watch: disk.watch, may_sort: false }.sync().unwrap();
+        WatchedFile { inner, role: Role::Segment, watch: disk.watch, this: Weak::new(), ordinary: None }
+            .sync()
+            .unwrap();
     }
 
     /// The threads that follow recovery must not use the space that the start needs.

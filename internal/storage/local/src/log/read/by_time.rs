@@ -158,8 +158,10 @@ impl Readers {
                 self.want_rebuild(log, segment);
             } else {
                 // The time index still knows the timestamps of the damaged batches.
-                let last = search.time_entry(search.time_entries().saturating_sub(1));
-                newest = newest.max(last.map(|it| it.0).or_else(|_| self.written_at(segment))?);
+                newest = newest.max(match search.time_entry(search.time_entries().saturating_sub(1)) {
+                    Err(error) if !RemoteError::is_not_local(&error) => self.written_at(segment)?,
+                    last => last?.0,
+                });
             }
         }
         segment.set_newest_timestamp(newest);
