@@ -25,11 +25,12 @@ use super::{error::RequestError, mark::CommitMark, open::WritableDb, reserve::Di
 
 /// The most requests in one transaction.
 const BATCH: usize = 1024;
-/// Number of frames in the -wal file at which a checkpoint is made. A frame holds one page, so this is 4 MiB.
-const CHECKPOINT_FRAMES: i64 = 1024;
+/// Number of frames in the -wal file at which a checkpoint is made. A frame holds one page, so this is 1 MiB.
+/// Until the file has grown that far, each commit writes three times as much, because the file system stores the new length.
+const CHECKPOINT_FRAMES: i64 = 256;
 /// At this many frames, the writer makes the checkpoint itself. The file can restart only after a checkpoint
 /// has copied all of it, and a checkpoint that runs beside a busy writer never gets that far.
-const URGENT_FRAMES: i64 = 4 * CHECKPOINT_FRAMES;
+const URGENT_FRAMES: i64 = 4096;
 /// The same on a full disk, where a longer file would take the space that the database needs to grow.
 const FULL_DISK_FRAMES: i64 = 32;
 

@@ -3,7 +3,10 @@
 //! The default VFS opens each file. The file then gets a copy of its table of methods, in which a few are replaced.
 
 use std::{
-    ffi::{CStr, c_int, c_void},
+    cell::Cell,
+    ffi::{CStr, OsStr, c_int, c_void},
+    fs::File,
+    os::unix::ffi::OsStrExt,
     ptr,
     rc::Rc,
     slice,
@@ -99,6 +102,9 @@ struct GuardedFile {
     is_journal: bool,
     /// A database shares it with its journal. Only one thread at a time uses a connection.
     guard: Rc<Guard>,
+    /// A second descriptor of a journal, for [`sync`]. SQLite locks only its other files, so closing this releases no lock.
+    journal: Option<File>,
+    was_synced: Cell<bool>,
 }
 
 /// # Safety
@@ -136,13 +142,18 @@ unsafe extern "C" fn open(
             xClose: Some(close),
             xRead: Some(read),
             xWrite: Some(write),
+            xSync: Some(sync),
             xFileSize: if is_journal { Some(journal_len) } else { plain.methods.xFileSize },
             xFileControl: Some(control),
             xDeviceCharacteristics: Some(characteristics),
             xShmLock: Some(lock_index),
             ..*plain.methods
         };
-        (*file).pMethods = Box::into_raw(Box::new(GuardedFile { methods, plain, is_journal, guard })).cast();
+        let reopen = || File::open(OsStr::from_bytes(CStr::from_ptr(name).to_bytes())).ok();
+        let journal = is_journal.then(reopen).flatten();
+        let guarded =
+            GuardedFile { methods, plain, is_journal, guard, journal, was_synced: Cell::new(false) };
+        (*file).pMethods = Box::into_raw(Box::new(guarded)).cast();
     }
     SQLITE_OK
 }
@@ -171,6 +182,21 @@ unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, len: c
     let (file, bytes) = unsafe { (guarded(file), slice::from_raw_parts(bytes.cast(), len as usize)) };
     let (GuardedFile { plain, is_journal, guard, .. }, at) = (file, at.cast_unsigned());
     code(if *is_journal { guard.write_journal(plain, bytes, at) } else { guard.write_database(bytes, at) })
+}
+
+/// Syncs a journal with `fdatasync`. The bundled SQLite calls `fsync`, which also stores the time of the last change, and so doubles
+/// the bytes of a small commit. SQLite makes the first sync itself, because that one includes the directory.
+unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
+    // SAFETY: SQLite passes an open file.
+    unsafe {
+        let GuardedFile { plain, journal, was_synced, .. } = guarded(file);
+        if let Some(journal) = journal.as_ref().filter(|_| was_synced.get()) {
+            return code(journal.sync_data().or(Err(ffi::SQLITE_IOERR_FSYNC)));
+        }
+        let code = plain.methods.xSync.map_or(SQLITE_IOERR, |sync| sync(file, flags));
+        was_synced.set(code == SQLITE_OK);
+        code
+    }
 }
 
 unsafe extern "C" fn journal_len(file: *mut sqlite3_file, out: *mut i64) -> c_int {
