@@ -91,7 +91,7 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
             t.require(REQUESTS, AtLeast(1.5));
             t.require(("rate in the first second", "first_second_requests_per_s", "/s"), OfSteadyRate(1.5));
         }
-        "steady" | "steady-wide" => {
+        "steady" | "steady-wide" | "light-wide" | "medium-wide" => {
             t.show(&[DURABLE_WRITE]);
             t.show(&[
                 REQUESTS,
@@ -102,7 +102,12 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
                 WRITTEN_PER_BYTE,
                 ("writes to the device", "disk_writes_per_s", "/s"),
             ]);
-            t.require(P99, OfFloor(2.5)).aim = Some(OfFloor(1.2));
+            let p99 = match row {
+                "light-wide" => Limit(5.0),
+                "medium-wide" => Limit(10.0),
+                _ => OfFloor(2.5),
+            };
+            t.require(P99, p99).aim = Some(OfFloor(1.2));
             if row == "steady" {
                 t.require(P50, OfFloor(1.3));
             }

@@ -25,6 +25,16 @@ pub fn steady_wide(context: &Context, kind: Kind) -> Result<Figures> {
     one(context, kind, WIDE)
 }
 
+/// The row `light-wide`.
+pub fn light_wide(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Load { rate: 500, partitions: WIDE.partitions, ..SMALL })
+}
+
+/// The row `medium-wide`.
+pub fn medium_wide(context: &Context, kind: Kind) -> Result<Figures> {
+    one(context, kind, Load { rate: 1000, ..WIDE })
+}
+
 /// The row `latency`. It raises the rate until the broker is overloaded.
 pub fn rising(context: &Context, kind: Kind) -> Result<Figures> {
     super::measure(context.start(kind)?, |broker, figures| {

@@ -53,7 +53,7 @@ pub enum Trait {
 
 /// All rows, in the order of the results.
 #[rustfmt::skip]
-pub static ALL: [Row; 44] = [
+pub static ALL: [Row; 46] = [
     row("sustained", None, produce::sustained, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
     row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk, Floor(Append)],
@@ -78,6 +78,10 @@ pub static ALL: [Row; 44] = [
         "5,000 batches of 1 KiB a second to 16 partitions"),
     row("steady-wide", None, latency::steady_wide, &[Shared, Floor(Spaced)],
         "3,000 batches of 16 KiB a second to 256 partitions"),
+    row("light-wide", None, latency::light_wide, &[Shared, Floor(Spaced)],
+        "500 batches of 1 KiB a second to 256 partitions"),
+    row("medium-wide", None, latency::medium_wide, &[Shared, Floor(Spaced)],
+        "1,000 batches of 16 KiB a second to 256 partitions"),
     row("latency", None, latency::rising, &[Shared, Flush],
         "Batches of 1 KiB to 16 partitions at fixed rates, timed from when they were due"),
     row("followed", None, followed::run, &[Shared, Flush],
