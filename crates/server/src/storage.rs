@@ -128,6 +128,7 @@ fn options(config: &Config, files: usize) -> Options {
     let plan = settings.memory;
     Options {
         arena_bytes: plan.arena,
+        page_cache_bytes: config.page_cache_bytes(),
         producer_bytes: plan.producers,
         cleaner_bytes: plan.cleaner,
         bypass_bytes: settings.wal_bypass_bytes,

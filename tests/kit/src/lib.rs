@@ -17,6 +17,8 @@
 //! - [`time_limit`] checks a promise of speed only on an idle machine.
 
 #[cfg(feature = "broker")]
+mod allowance;
+#[cfg(feature = "broker")]
 mod broker;
 mod client;
 #[cfg(feature = "broker")]

@@ -19,7 +19,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random, SeededRandom, SyncError};
 use parking_lot::{Condvar, Mutex};
 
-use crate::power_cut::Recording;
+use crate::{allowance::Allowance, power_cut::Recording};
 
 /// Only writes of at least this many bytes can be slowed down.
 const LONG_WRITE: usize = 16 << 10;
@@ -118,6 +118,7 @@ struct State {
     holds_removals: bool,
     /// The duration of long writes to files in this directory.
     slow: Option<(PathBuf, Duration)>,
+    allowance: Option<Allowance>,
     /// The number of held operations.
     waiting: usize,
     /// The free space that the disk reports, in bytes.
@@ -192,6 +193,7 @@ impl SimDisk {
             holds_opens: false,
             holds_removals: false,
             slow: None,
+            allowance: None,
             waiting: 0,
             free: SIZE,
             size: None,
@@ -258,6 +260,19 @@ impl SimDisk {
     /// meantime.
     pub fn slow_down(&self, dir: &Path, time: Duration) {
         self.state.lock().slow = Some((dir.to_path_buf(), time));
+    }
+
+    /// Limits the writes per second, as on a rented disk. Reads and changes of directories still take no time.
+    pub fn limit_writes(&self, operations: usize, bytes: usize) {
+        self.state.lock().allowance = Some(Allowance::per_second(operations, bytes));
+    }
+
+    /// Waits for as long as the allowance demands, if there is one.
+    fn charge(&self, time: impl FnOnce(&mut Allowance) -> Duration) {
+        let mut state = self.state.lock();
+        if let Some(time) = state.allowance.as_mut().map(time).filter(|time| !time.is_zero()) {
+            self.released.wait_for(&mut state, time);
+        }
     }
 
     /// Holds the opening of files from now on, as if their directory had to be read first.
@@ -557,6 +572,7 @@ impl Disk for SimDisk {
     }
 
     fn sync_fs(&self, _path: &Path) -> Result<bool, SyncError> {
+        self.charge(|it| it.write_back(None));
         self.state.lock().note(Op::SyncFs);
         Ok(true)
     }
@@ -613,6 +629,13 @@ impl DiskFile for SimFile {
         let zeros = bytes.len() > BLOCK && bytes.chunks(BLOCK).all(|block| [0; BLOCK].starts_with(block));
         let data = if zeros { Data::Zeros(bytes.len()) } else { Data::Bytes(bytes.into()) };
         let len = data.len();
+        self.disk.charge(|allowance| {
+            if self.kind != FileKind::Cached {
+                return allowance.write(len);
+            }
+            *allowance.dirty.entry(self.inode).or_default() += len;
+            Duration::ZERO
+        });
         let op = Op::Write { inode: self.inode, at, data, durable };
         let mut state = self.disk.state.lock();
         if state.limited_space().is_some_and(|(free, _)| at + len as u64 > state.len_of(self.inode) + free) {
@@ -633,6 +656,7 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&self) -> Result<(), SyncError> {
+        self.disk.charge(|it| it.write_back(Some(self.inode)));
         self.disk.state.lock().note(Op::Sync { inode: self.inode });
         Ok(())
     }
@@ -646,6 +670,7 @@ impl DiskFile for SimFile {
     }
 
     fn wait_writeback(&self, _at: u64, _len: u64) -> Result<(), SyncError> {
+        self.disk.charge(|it| it.write_back(Some(self.inode)));
         Ok(())
     }
 

@@ -42,6 +42,8 @@ pub struct Options {
     /// Size of the arena in bytes. It holds the batches that are being written, being read, or waiting for
     /// their segment. Idempotent producers use a part of it.
     pub arena_bytes: usize,
+    /// About how much memory the host has for its page cache.
+    pub page_cache_bytes: usize,
     /// The maximum length of the write-ahead log in bytes. `None`: 5 % of the file system, at least 32 MiB
     /// and at most 1 GiB, besides any number of sealed files.
     pub wal_max: Option<u64>,
@@ -98,6 +100,7 @@ impl Default for Options {
         Self {
             sorting,
             arena_bytes: 96 << 20,
+            page_cache_bytes: usize::MAX,
             wal_max: None,
             wal_file_bytes: if sorting.seals_all() { FILE_LEN / 32 } else { FILE_LEN },
             checkpoint_interval: Duration::from_secs(1),

@@ -26,6 +26,8 @@ mod producers;
 mod read_again;
 mod read_ahead;
 mod read_memory;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod rented_disk;
 mod repair;
 mod repair_transactions;
 mod retention;

@@ -124,6 +124,12 @@ impl Config {
         spare.min().unwrap_or(usize::MAX)
     }
 
+    /// About how much memory is left for the page cache, which needs no address space.
+    pub(crate) fn page_cache_bytes(&self) -> usize {
+        let real = self.memory.limits.iter().filter(|it| !matches!(it, MemoryLimit::AddressSpace(_)));
+        real.map(|limit| limit.spare(self.settings.memory_budget)).min().unwrap_or(usize::MAX)
+    }
+
     /// The reason why the budget does not fit, if it does not.
     pub(super) fn budget_fault(&self) -> Option<String> {
         let limit = self.memory.limits.iter().min_by_key(|limit| limit.largest_budget())?;

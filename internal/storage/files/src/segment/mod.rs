@@ -2,7 +2,7 @@
 
 mod active;
 mod cleaned;
-pub mod digest;
+mod digest;
 pub mod index;
 mod names;
 pub(crate) mod txn_index;

@@ -268,7 +268,7 @@ impl Checkpointer {
             });
             let written = catch_unwind(AssertUnwindSafe(|| {
                 self.writer.seal_before(sequence, permission)?;
-                self.writer.write(sequence, false, &backlog)
+                self.writer.write(sequence, false, ring.headroom(), &backlog)
             }));
             is_done.store(true, Ordering::Release);
             ring.wake();
@@ -403,6 +403,7 @@ mod tests {
             sorter: Sorter::new(
                 checkpointer.files.clone(),
                 checkpointer.ring.clone(),
+                Arena::new(1 << 20),
                 Arc::new(SeededRandom::new(1)),
                 Default::default(),
             ),

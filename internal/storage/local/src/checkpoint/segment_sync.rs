@@ -13,10 +13,15 @@ const SINGLE_SYNCS: usize = 16;
 const SEGMENTS_IN_TURN: usize = 4;
 
 impl Dirty {
-    /// Makes the marked files and directories durable.
-    pub(super) fn sync(&self, files: &SegmentFiles, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
+    /// Makes the marked files and directories durable. Producers may write `headroom` bytes meanwhile.
+    pub(super) fn sync(
+        &self,
+        files: &SegmentFiles,
+        headroom: u64,
+        backlog: &dyn Fn() -> Backlog,
+    ) -> io::Result<()> {
         // The system may have reported a failed write-back to the flusher. A sync does not report it again.
-        let synced = self.sync_files(files, backlog).and_then(|()| files.writeback().check());
+        let synced = self.sync_files(files, headroom, backlog).and_then(|()| files.writeback().check());
         if synced.is_err() {
             // The file system also reports the failure, once. Read that now, or it stops the next run.
             let _ = files.disk().sync_fs(files.root());
@@ -24,9 +29,14 @@ impl Dirty {
         synced
     }
 
-    fn sync_files(&self, files: &SegmentFiles, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
+    fn sync_files(
+        &self,
+        files: &SegmentFiles,
+        headroom: u64,
+        backlog: &dyn Fn() -> Backlog,
+    ) -> io::Result<()> {
         if self.segments.len() + self.dirs.len() > SINGLE_SYNCS {
-            self.write_back(files, backlog);
+            self.write_back(files, headroom, backlog);
             let synced = files.disk().sync_fs(files.root());
             if !matches!(synced, Ok(false)) {
                 // Linux before 5.8 reports no failed write-back here, and later versions report only those
@@ -50,9 +60,14 @@ impl Dirty {
     }
 
     /// Writes the cached pages of the files in turns, so that the sync of the file system has little left to do.
-    fn write_back(&self, files: &SegmentFiles, backlog: &dyn Fn() -> Backlog) {
+    fn write_back(&self, files: &SegmentFiles, headroom: u64, backlog: &dyn Fn() -> Backlog) {
+        let mut spread = files.gate.spread(self.segments.len(), headroom);
         for some in Vec::from_iter(&self.segments).chunks(SEGMENTS_IN_TURN) {
-            let Some(_turn) = files.gate.turn(backlog()) else { continue };
+            let is_spread = some.iter().all(|_| spread.wait(backlog()));
+            let turn = files.gate.turn(backlog());
+            if turn.is_none() && !is_spread {
+                continue;
+            }
             for write in [<dyn DiskFile>::start_writeback, <dyn DiskFile>::wait_writeback] {
                 for &&(log, base) in some {
                     for file in Part::ALWAYS.into_iter().flat_map(|part| files.get(log, base, part)) {
@@ -125,7 +140,7 @@ mod tests {
         let (log, base) = (LogId(1), Offset(0));
         files.create(log, base).unwrap();
         let dirty = Dirty { segments: HashSet::from([(log, base)]), ..Dirty::default() };
-        dirty.sync(&files, &|| Backlog::NONE).unwrap();
+        dirty.sync(&files, 0, &|| Backlog::NONE).unwrap();
         let mut writer = SegmentWriter::new(files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
         let readers = Arc::new(Readers::new(
             files.clone(),
@@ -150,7 +165,7 @@ mod tests {
             .append(&written, &active, &LogSettings::default(), &[batch], mode, &mut Default::default())
             .unwrap_err();
         files.get(log, base, Part::Log).unwrap().sync().expect("the system reports it once");
-        dirty.sync(&files, &|| Backlog::NONE).unwrap_err();
+        dirty.sync(&files, 0, &|| Backlog::NONE).unwrap_err();
     }
 
     /// Many files are synced by one call for the whole file system, which does not report every failure.
@@ -160,11 +175,11 @@ mod tests {
         let failing = FailingDisk::new(Arc::new(disk), Failure::UnsyncedAsFull, u64::MAX);
         let files = files_on(Arc::new(failing.clone()));
         let dirty = create_segments(&files, SINGLE_SYNCS + 1);
-        dirty.sync(&files, &|| Backlog::NONE).unwrap();
+        dirty.sync(&files, 0, &|| Backlog::NONE).unwrap();
         // The sync of the file system succeeds, and a file checked after it has an error.
         for file in [1, dirty.segments.len() as u64] {
             failing.fail_after(file);
-            dirty.sync(&files, &|| Backlog::NONE).unwrap_err();
+            dirty.sync(&files, 0, &|| Backlog::NONE).unwrap_err();
         }
     }
 
@@ -173,7 +188,7 @@ mod tests {
     fn a_checkpoint_of_many_files_syncs_the_file_system_of_the_logs() {
         let disk = WriteErrors::new(Arc::new(SimDisk::recording(Path::new(ROOT))));
         let files = files_on(Arc::new(disk.clone()));
-        create_segments(&files, SINGLE_SYNCS + 1).sync(&files, &|| Backlog::NONE).unwrap();
+        create_segments(&files, SINGLE_SYNCS + 1).sync(&files, 0, &|| Backlog::NONE).unwrap();
         assert_eq!(disk.synced(), [Path::new(ROOT).join("logs")]);
     }
 
@@ -188,9 +203,9 @@ mod tests {
                 disk.add(files.path(*log, *base, Part::Log));
             }
             disk.add(files.root().to_path_buf());
-            dirty.sync(&files, &|| Backlog::NONE).unwrap_err();
+            dirty.sync(&files, 0, &|| Backlog::NONE).unwrap_err();
             assert_eq!(disk.unseen(), 0);
-            dirty.sync(&files_on(Arc::new(disk)), &|| Backlog::NONE).unwrap();
+            dirty.sync(&files_on(Arc::new(disk)), 0, &|| Backlog::NONE).unwrap();
         }
     }
 

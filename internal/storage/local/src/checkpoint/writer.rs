@@ -41,7 +41,7 @@ impl CheckpointWriter {
         let mut logs = self.logs.all();
         logs.retain(|log| log.view(|view| !view.tail.is_empty()));
         self.unsaved.logs.extend(logs.into_iter().map(|log| (log.id(), log)));
-        self.write(replay_from, true, &|| Backlog::URGENT)
+        self.write(replay_from, true, 0, &|| Backlog::URGENT)
     }
 
     /// Syncs what was written to segments, and records their lengths. Replay will begin with the WAL file
@@ -50,6 +50,7 @@ impl CheckpointWriter {
         &mut self,
         replay_from: u64,
         clean: bool,
+        headroom: u64,
         backlog: &dyn Fn() -> Backlog,
     ) -> io::Result<()> {
         let unsaved = &mut self.unsaved;
@@ -67,7 +68,7 @@ impl CheckpointWriter {
         unsaved.segments.extend(later.segments.iter().copied());
         unsaved.dirs.extend(later.dirs.iter().copied());
         unsaved.root |= later.root;
-        let synced = unsaved.sync(&self.files, backlog);
+        let synced = unsaved.sync(&self.files, headroom, backlog);
         unsaved.logs.extend(later.logs.iter().map(|(id, log)| (*id, log.clone())));
         synced?;
         self.changed_logs = changed.len();

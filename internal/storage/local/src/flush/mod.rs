@@ -121,7 +121,7 @@ impl Flusher {
 
     fn trim_padded(&self, all: bool) {
         if let Some(writer) = self.writers.first() {
-            writer.trim_padded(all, &|| backlog(&self.arena, &self.ring, 0));
+            writer.trim_padded(all, self.headroom(0), &|| backlog(&self.arena, &self.ring, 0));
         }
     }
 
@@ -199,6 +199,13 @@ impl Flusher {
         Ok(())
     }
 
+    /// How many bytes producers may write during a job of the flusher: half of those that would make its backlog urgent.
+    fn headroom(&self, entries: usize) -> u64 {
+        let in_arena =
+            (self.arena.limit() / 4 * 3).saturating_sub(self.arena.held() + entries * TAIL_ENTRY_COST);
+        self.ring.headroom().min(in_arena as u64 / 2)
+    }
+
     fn lacks_memory(&self, entries: usize) -> bool {
         // Logs share the arena's blocks, so memory returns only after all are flushed. That takes longer at a closed gate.
         let eighths = if self.gate.is_open(Backlog::NONE) { 4 } else { 3 };
@@ -265,8 +272,8 @@ impl Flusher {
     /// Flushes these logs one by one through the gate, or with all writers once it is open. All tails together have this many `entries`.
     fn flush_all(&mut self, mut due: Vec<Due>, entries: usize) -> io::Result<()> {
         let backlog = || backlog(&self.arena, &self.ring, entries);
-        while !self.gate.is_open(backlog())
-            && let Some((log, keep)) = due.pop()
+        let mut spread = self.gate.spread(due.len(), self.headroom(entries));
+        while let Some((log, keep)) = due.pop_if(|_| spread.wait(backlog()) || !self.gate.is_open(backlog()))
         {
             let writer = writer_of(&log, self.writers.len());
             self.writers[writer].flush_log(&log, keep, &backlog)?;

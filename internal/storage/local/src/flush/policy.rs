@@ -8,6 +8,8 @@ use crate::{options::Sorting, space::SortPlan};
 const DEAD_FILES_MIN: u64 = 16;
 /// The arena has this many bytes for each sealed file, and for each aborted transaction in them. Memory holds lists of both.
 const ARENA_BYTES_PER_ITEM: u64 = 1024;
+/// Consumers of unsorted records need this many files in the page cache. With fewer, they would read each batch from the disk.
+const CACHED_FILES_MIN: u64 = 64;
 
 /// The limits for sealed files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,6 +20,7 @@ pub(crate) struct Policy {
     /// The part of `wal.max` for sealed files.
     pub(crate) max_bytes: u64,
     pub(crate) arena_bytes: u64,
+    pub(crate) page_cache_bytes: u64,
 }
 
 /// The state of the store at one moment.
@@ -86,9 +89,11 @@ impl Policy {
         load.is_full || !load.plan.may_postpone
     }
 
-    /// How many files may be sorted together. Their records lie on the disk twice until the files are removed.
+    /// How many files may be sorted together. Their records lie on the disk twice until the files are removed,
+    /// and must stay in the page cache until all are copied.
     pub(super) fn window_files_max(&self, load: &Load) -> usize {
         let bytes = load.plan.window_bytes.min(load.copy_bytes_max.unwrap_or(u64::MAX));
+        let bytes = bytes.min(self.page_cache_bytes / 4);
         usize::try_from(bytes / self.file_len.max(1)).unwrap_or(usize::MAX).max(1)
     }
 
@@ -114,9 +119,11 @@ impl Policy {
         } else {
             0
         };
+        let prefers_postponing =
+            load.is_saturated && self.page_cache_bytes >= CACHED_FILES_MIN * self.file_len;
         Decision {
-            postpones: load.is_saturated && !is_at_limit,
-            has_time: !load.is_saturated || is_urgent,
+            postpones: prefers_postponing && !is_at_limit,
+            has_time: !prefers_postponing || is_urgent,
             percent,
         }
     }
@@ -143,8 +150,13 @@ mod tests {
 
     #[test]
     fn a_saturated_disk_sorts_only_for_space_or_memory() {
-        let policy =
-            Policy { sorting: Sorting::ByLoad, file_len: 10, max_bytes: 20_000, arena_bytes: 4 << 20 };
+        let policy = Policy {
+            sorting: Sorting::ByLoad,
+            file_len: 10,
+            max_bytes: 20_000,
+            arena_bytes: 4 << 20,
+            page_cache_bytes: 640,
+        };
         let with_free = |free| DiskUsage { wal_file_len: 10, ..DiskUsage::of((free, 1 << 30)) }.plan().sort;
         let busy = Load {
             is_saturated: true,
@@ -167,5 +179,8 @@ mod tests {
             let Decision { postpones, has_time, percent } = policy.by_load(&load);
             assert_eq!((postpones, has_time, percent), expected, "{load:?}");
         }
+        let small_host = Policy { page_cache_bytes: 639, ..policy };
+        assert_eq!(small_host.by_load(&busy), Decision { postpones: false, has_time: true, percent: 0 });
+        assert_eq!(small_host.window_files_max(&busy), 15);
     }
 }

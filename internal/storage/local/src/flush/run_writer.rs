@@ -156,9 +156,11 @@ impl RunWriter {
     }
 
     /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.
-    pub(crate) fn trim_padded(&self, all: bool, backlog: &dyn Fn() -> Backlog) {
-        for log in self.writer.padded.all() {
-            let _turn = self.files.gate.turn(backlog());
+    pub(crate) fn trim_padded(&self, all: bool, headroom: u64, backlog: &dyn Fn() -> Backlog) {
+        let logs = self.writer.padded.all();
+        let mut spread = self.files.gate.spread(logs.len(), headroom);
+        for log in logs {
+            let turn = self.files.gate.turn(backlog());
             let Some(mut writing) = (if all { Some(log.write_lock()) } else { log.try_write_lock() }) else {
                 continue;
             };
@@ -167,6 +169,8 @@ impl RunWriter {
             }
             self.trim(&log, &mut writing);
             self.writer.padded.remove(log.id());
+            drop((writing, turn));
+            spread.wait(backlog());
         }
     }
 

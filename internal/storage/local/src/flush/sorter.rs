@@ -27,7 +27,7 @@ use crate::{
     schedule::Backlog,
     segment::SegmentFiles,
     space::{DiskUsage, sorting_reserve_bytes},
-    wal::Ring,
+    wal::{Arena, Ring},
 };
 
 /// The files of a window. More would give longer runs, but would not fit into the page cache of a small server.
@@ -37,6 +37,8 @@ const WINDOW_FILES: usize = 16;
 const WANTED_FACTOR: u64 = 4;
 /// The pauses at the gate shrink while it falls behind that rate by up to this many bytes.
 const LAG_MAX: u64 = 32 << 20;
+/// The flusher returns to its other work after this many bytes of debt.
+const PAYMENT_BYTES: usize = 1 << 20;
 
 /// The logs with records that are in no segment.
 pub(super) type Unflushed = HashMap<LogId, Arc<LocalLog>>;
@@ -44,13 +46,14 @@ pub(super) type Unflushed = HashMap<LogId, Arc<LocalLog>>;
 pub(crate) struct Sorter {
     files: Arc<SegmentFiles>,
     ring: Arc<Ring>,
+    arena: Arena,
     random: Arc<dyn Random>,
     pub(super) policy: Policy,
     load: Load,
     /// Whether the last attempt to measure the load failed.
     is_stale: bool,
     pub(super) decision: Decision,
-    /// How many bytes it must read or write before the flusher may go on.
+    /// How many bytes it must read or write to keep the rate of the decision.
     debt: i64,
     /// By how many bytes it is behind its wanted rate.
     lag: u64,
@@ -101,11 +104,26 @@ impl Sorter {
     pub(crate) fn new(
         files: Arc<SegmentFiles>,
         ring: Arc<Ring>,
+        arena: Arena,
         random: Arc<dyn Random>,
         policy: Policy,
     ) -> Self {
         let (load, is_stale, decision, debt, lag, needed, unneeded, window) = Default::default();
-        Self { files, ring, random, policy, load, is_stale, decision, debt, lag, needed, unneeded, window }
+        Self {
+            files,
+            ring,
+            arena,
+            random,
+            policy,
+            load,
+            is_stale,
+            decision,
+            debt,
+            lag,
+            needed,
+            unneeded,
+            window,
+        }
     }
 
     /// Renews the decision after producers have written `new_bytes`.
@@ -177,9 +195,30 @@ impl Sorter {
         }
     }
 
-    /// Sorts as much as the decision demands. If it has time, it goes on until `is_interrupted` or the end of a window. Returns
-    /// whether it wants to go on.
+    /// Pays a part of the debt. If it has time, it goes on until `is_interrupted` or the end of a window. Returns whether it wants to go on.
     pub(super) fn work(
+        &mut self,
+        logs: &Unflushed,
+        writer: &mut RunWriter,
+        is_interrupted: &dyn Fn() -> bool,
+    ) -> io::Result<bool> {
+        let goes_on = self.sort_window(logs, writer, is_interrupted);
+        // Producers must not wait for sorting that makes no progress.
+        if !matches!(goes_on, Ok(true)) {
+            self.arena.throttle(None);
+        }
+        goes_on
+    }
+
+    /// Counts bytes that were read or written. While the debt is large, producers may add less new debt than these bytes have paid.
+    fn pay(&mut self, bytes: usize) {
+        self.lag = self.lag.saturating_sub(bytes as u64);
+        self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };
+        let is_behind = self.debt > self.arena.limit() as i64;
+        self.arena.throttle((bytes * 75).checked_div(self.decision.percent as usize).filter(|_| is_behind));
+    }
+
+    fn sort_window(
         &mut self,
         logs: &Unflushed,
         writer: &mut RunWriter,
@@ -200,6 +239,7 @@ impl Sorter {
             self.debt = 0;
             return Ok(false);
         }
+        let mut paid = 0;
         while let Some(log) = self.window.logs.last().cloned() {
             let least = if percent == Decision::URGENT { Backlog::HIGH } else { Backlog::HALF };
             let backlog = Backlog::of(self.lag, 0..LAG_MAX).max(least);
@@ -210,9 +250,10 @@ impl Sorter {
             } else {
                 self.sort_run(&log, writer, backlog)?
             };
-            self.lag = self.lag.saturating_sub(bytes as u64);
-            self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };
-            if self.debt <= 0 && !self.load.is_full && (!has_time || is_interrupted()) {
+            self.pay(bytes);
+            paid += bytes;
+            let may_pause = self.debt <= 0 || paid >= PAYMENT_BYTES;
+            if may_pause && !self.load.is_full && (!has_time || is_interrupted()) {
                 break;
             }
         }
@@ -220,7 +261,7 @@ impl Sorter {
         if self.window.logs.is_empty() && self.files.sealed.space.is_wanted.swap(false, Ordering::AcqRel) {
             writer.queues.retention.check_disk();
         }
-        Ok(has_time)
+        Ok(has_time || self.debt > 0)
     }
 
     /// Whether further copies could fill the disk before the checkpointer has released the files of the earlier ones. Only a
@@ -304,6 +345,12 @@ impl Sorter {
     }
 }
 
+impl Drop for Sorter {
+    fn drop(&mut self) {
+        self.arena.throttle(None);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::{num::NonZeroUsize, path::Path};
@@ -322,7 +369,7 @@ mod tests {
         let lengths = RingLengths { file_len: FILE_LEN, max_bytes: 0 };
         let ring =
             Ring::new(disk, root.join("wal"), random.clone(), lengths, Arc::default(), Default::default());
-        Sorter::new(Arc::new(files), Arc::new(ring), random, Policy::default())
+        Sorter::new(Arc::new(files), Arc::new(ring), Arena::new(8 << 20), random, Policy::default())
     }
 
     /// Measures with these sealed files, which no log needs.

@@ -142,6 +142,22 @@ impl Gate {
         self.commits.average_bytes.load(Relaxed)
     }
 
+    /// How long producers need to write this many bytes.
+    pub(super) fn time_for(&self, bytes: u64) -> Duration {
+        self.commits.time_for(bytes)
+    }
+
+    /// Returns the present time. The stop ends the wait.
+    pub(super) fn sleep_until(&self, time: Duration) -> Duration {
+        let mut turns = self.turns.lock();
+        self.changed.wait_while_for(
+            &mut turns,
+            |_| !self.is_stopped.load(Relaxed),
+            time.saturating_sub(self.clock.monotonic()),
+        );
+        self.clock.monotonic()
+    }
+
     /// Opens the gate for good.
     pub(crate) fn stop(&self) {
         let _turns = self.turns.lock();

@@ -2,6 +2,7 @@
 
 mod gate;
 mod signal;
+mod spread;
 
 pub(crate) use self::{
     gate::{Backlog, Gate, Turn},

@@ -281,9 +281,16 @@ impl Start<'_> {
                 self.options.wal_max.map_or(u64::MAX, |all| all - self.wal_max)
             },
             arena_bytes: self.options.arena_bytes as u64,
+            page_cache_bytes: self.options.page_cache_bytes as u64,
         };
         Flusher {
-            sorter: Sorter::new(self.files.clone(), store.ring.clone(), self.random.clone(), policy),
+            sorter: Sorter::new(
+                self.files.clone(),
+                store.ring.clone(),
+                store.arena.clone(),
+                self.random.clone(),
+                policy,
+            ),
             gate: self.files.gate.clone(),
             queues: store.queues.clone(),
             arena: store.arena.clone(),

@@ -21,7 +21,7 @@ use std::{
     slice,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
@@ -66,6 +66,10 @@ struct Pool {
     lent: AtomicUsize,
     /// The sum of all [`Loan`]s.
     loans: AtomicUsize,
+    /// How many more bytes may be taken while the arena is [throttled](Arena::throttle).
+    quota: Mutex<Option<isize>>,
+    /// Whether that is used up.
+    is_paused: AtomicBool,
     /// Notified when memory returns while a request is waiting.
     returned: Notify,
 }
@@ -116,6 +120,13 @@ impl Arena {
         Loan { arena: self.clone(), bytes }
     }
 
+    /// Lets callers take only `bytes` more, and then wait for the next call. `None` ends that.
+    pub(crate) fn throttle(&self, bytes: Option<usize>) {
+        // Unused quota does not add up, because it would allow a burst.
+        self.pool
+            .change_quota(|left| Some(left.unwrap_or(0).min(ARENA_BLOCK as isize) + bytes?.cast_signed()));
+    }
+
     /// Registers a callback: `tell` gets `true` when a request begins to wait for space, and `false` when it
     /// stops waiting. Only the first call has an effect.
     pub(crate) fn on_waiting(&self, tell: impl Fn(bool) + Send + Sync + 'static) {
@@ -154,6 +165,7 @@ impl Arena {
             // Batches of a similar size get the same blocks, which are at most an eighth too large.
             len.next_multiple_of(len.next_power_of_two() / 16)
         };
+        self.pool.change_quota(|left| Some(left? - len.cast_signed()));
         let pooled = self.pool.take_free(len);
         if pooled.is_none() {
             // Unused blocks are resident too, so they count.
@@ -211,7 +223,16 @@ impl Pool {
     fn fits(&self, bytes: usize) -> bool {
         let held = self.held.load(Ordering::SeqCst);
         let stays = self.writers.load(Ordering::Relaxed) * ARENA_BLOCK;
-        held + bytes <= self.limit() || held <= stays
+        (held + bytes <= self.limit() || held <= stays) && !self.is_paused.load(Ordering::SeqCst)
+    }
+
+    fn change_quota(&self, change: impl FnOnce(Option<isize>) -> Option<isize>) {
+        let mut quota = self.quota.lock();
+        *quota = change(*quota);
+        let is_paused = quota.is_some_and(|left| left < 0);
+        if self.is_paused.swap(is_paused, Ordering::SeqCst) && !is_paused {
+            self.returned.notify_waiters();
+        }
     }
 
     fn limit(&self) -> usize {
@@ -373,6 +394,21 @@ mod tests {
 
     fn is_ready(future: std::pin::Pin<&mut impl Future>) -> bool {
         future.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn a_throttled_arena_admits_only_its_quota() {
+        let arena = Arena::new(8 * ARENA_BLOCK);
+        for bytes in [Some(ARENA_BLOCK / 2), None] {
+            arena.throttle(Some(0));
+            assert!(arena.has_space(1));
+            drop(arena.piece(1));
+            let mut waiting = pin!(arena.wait_for_space(1));
+            arena.throttle(Some(ARENA_BLOCK / 2));
+            assert!(!arena.has_space(1) && !is_ready(waiting.as_mut()));
+            arena.throttle(bytes);
+            assert!(is_ready(waiting.as_mut()));
+        }
     }
 
     #[test]

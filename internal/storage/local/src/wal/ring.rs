@@ -490,6 +490,11 @@ impl Ring {
         Backlog::of(state.live.iter().map(|f| f.header.file_len).sum(), most / 2..most)
     }
 
+    /// How many bytes producers may write during one stage of a checkpoint. More would fill the ring, or slow down the next start.
+    pub(crate) fn headroom(&self) -> u64 {
+        (self.max_bytes.saturating_sub(self.pressure().live_bytes) / 4).min(4 * self.file_len)
+    }
+
     /// Returns how full the ring is.
     pub(crate) fn pressure(&self) -> Pressure {
         let state = self.state.lock();

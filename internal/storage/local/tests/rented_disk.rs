@@ -1,0 +1,81 @@
+//! Producers on a disk that limits its operations and bytes. The times are simulated.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use ottla_storage::Appender;
+use ottla_storage::Disk;
+use ottla_storage_local::{KnownLogs, Options, Sorting};
+use ottla_testing_internal::{Image, SimDisk};
+use tokio::time::{Instant, sleep};
+
+use crate::harness::{Store, batch, simulated};
+
+const ROOT: &str = "/data";
+
+fn open(options: &Options) -> (SimDisk, Store) {
+    let mut image = Image::default();
+    image.names.insert(ROOT.into(), None);
+    let disk = SimDisk::from_image(image);
+    let store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &KnownLogs::default(), options).unwrap();
+    (disk, store)
+}
+
+#[test]
+fn checkpoints_of_many_logs_do_not_stall_a_light_load() {
+    simulated(async || {
+        let (disk, mut store) = open(&Options { wal_file_bytes: 2 << 20, ..Options::default() });
+        disk.limit_writes(1500, 125_000_000);
+        let logs = Vec::from_iter((1..=128).map(|id| store.log(id)));
+        let bytes = batch(&"v".repeat(3000), 1);
+        let mut longest = Duration::ZERO;
+        for (number, log) in logs.iter().cycle().take(1500).enumerate() {
+            let began = Instant::now();
+            store.append(log, bytes.clone()).await.unwrap();
+            if number > 100 {
+                longest = longest.max(began.elapsed());
+            }
+            sleep(Duration::from_millis(2)).await;
+        }
+        assert!(longest < Duration::from_millis(10), "{longest:?}");
+        assert_eq!(disk.list(&Path::new(ROOT).join("logs")).unwrap().len(), 128);
+        assert!(store.store.metrics().wal_bytes < 1500 * 8192, "no checkpoint has freed a file");
+        store.close();
+    });
+}
+
+#[test]
+fn urgent_sorting_slows_producers_down_without_stopping_them() {
+    simulated(async || {
+        let options = Options {
+            arena_bytes: 16 << 20,
+            wal_file_bytes: 1 << 20,
+            sorting: Sorting::WhenNeeded,
+            ..Options::default()
+        };
+        let (disk, mut store) = open(&options);
+        let logs = Vec::from_iter((1..=16).map(|id| store.log(id)));
+        let bytes = batch(&"v".repeat(64_000), 1);
+        let mut longest = Duration::ZERO;
+        let mut unsorted = 0;
+        for mib in 0..110 {
+            if mib == 70 {
+                unsorted = store.store.sorting_metrics().unsorted_bytes;
+                disk.report_free(100 << 20);
+                disk.slow_down(&Path::new(ROOT).join("logs"), Duration::from_millis(200));
+            }
+            let began = Instant::now();
+            store.appender.ready(1 << 20).await;
+            for ticket in Vec::from_iter(logs.iter().map(|log| store.start(log, bytes.clone()))) {
+                store.finish(ticket).await.unwrap();
+            }
+            longest = longest.max(began.elapsed());
+            sleep(Duration::from_millis(20)).await;
+        }
+        assert!(longest < Duration::from_secs(2), "{longest:?}");
+        assert!(
+            store.store.sorting_metrics().unsorted_bytes < unsorted,
+            "sorting must be faster than the producers"
+        );
+        store.close();
+    });
+}
