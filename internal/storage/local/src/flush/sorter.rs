@@ -210,12 +210,14 @@ impl Sorter {
         goes_on
     }
 
-    /// Counts bytes that were read or written. While the debt is large, producers may add less new debt than these bytes have paid.
+    /// Counts bytes that were read or written. While the debt is large, producers may add three quarters of them as new debt.
     fn pay(&mut self, bytes: usize) {
         self.lag = self.lag.saturating_sub(bytes as u64);
         self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };
         let is_behind = self.debt > self.arena.limit() as i64;
-        self.arena.throttle((bytes * 75).checked_div(self.decision.percent as usize).filter(|_| is_behind));
+        let new_debt = bytes * 3 / 4;
+        let new_bytes = (new_debt * 100).checked_div(self.decision.percent as usize);
+        self.arena.throttle(new_bytes.filter(|_| is_behind));
     }
 
     fn sort_window(
@@ -321,7 +323,7 @@ impl Sorter {
         true
     }
 
-    /// Copies a run of the window's next log, and returns its length.
+    /// Copies a run of the window's next log, or at last its tail, and returns its length.
     fn sort_run(
         &mut self,
         log: &Arc<LocalLog>,
@@ -338,7 +340,9 @@ impl Sorter {
         if bytes == 0 {
             self.window.logs.pop();
             if log.view(|view| view.unsorted.is_none() && view.is_postponed()) && self.may_flush_tails() {
+                let tail_bytes = log.view(|view| view.tail_bytes);
                 writer.flush_log(log, 0, &|| backlog)?;
+                return Ok(tail_bytes);
             }
         }
         Ok(bytes)

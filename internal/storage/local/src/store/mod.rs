@@ -198,7 +198,7 @@ impl LogStore {
 
     /// Deletes a log. When the returned future completes, nothing is appended to the log any more. Its files
     /// are removed soon after. Before this call, the caller must durably mark the log as deleted, and then
-    /// list it in [`KnownLogs::deleting`](crate::recovery::KnownLogs::deleting) at the next start.
+    /// list it in [`KnownLogs::deleting`](crate::KnownLogs::deleting) at the next start.
     ///
     /// # Errors
     /// If the store has stopped.

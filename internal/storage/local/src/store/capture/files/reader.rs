@@ -1,7 +1,7 @@
 //! Reads the bytes of a file that its copy lacks, and verifies them.
 //!
 //! Damage marks the copy, and the reading goes on. Lost bytes read as zeros, so the batches after them keep their positions.
-//! The caller uploads such bytes only if [healing](crate::bucket::heal::from_cuts::Healer) has found no better ones.
+//! The caller uploads such bytes only if [healing](super::Healer) has found no better ones.
 
 use std::{
     io::{self, ErrorKind},
