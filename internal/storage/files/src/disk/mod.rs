@@ -38,7 +38,7 @@ pub const PIECE: usize = 256 << 10;
 /// How many zeros to write at a time when preparing a file.
 const ZEROS: usize = 1 << 20;
 
-/// Writes `len` zeros at position `at`. Both must be multiples of [`BLOCK`].
+/// Writes `len` zeros at position `at`. Both must be multiples of `BLOCK`.
 pub fn write_zeros(file: &dyn DiskFile, mut at: u64, len: u64) -> io::Result<()> {
     let zeros = AlignedBuffer::new(usize::try_from(len).unwrap_or(ZEROS).min(ZEROS));
     let end = at + len;

@@ -4,7 +4,7 @@
 //!   offset is the last one of the batch at the position.
 //! - `.timeindex`: (timestamp: i64, offset - base offset: u32), big-endian.
 //!
-//! An entry is only a hint. Its user must check the batch at that position. Only a [digest](super::digest) makes it a proof.
+//! An entry is only a hint. Its user must check the batch at that position. Only a [digest](super::Digest) makes it a proof.
 
 use std::io;
 

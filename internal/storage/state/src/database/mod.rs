@@ -225,7 +225,7 @@ impl StateDb {
         })
     }
 
-    /// Keeps the times of [repeated commits](repeats) in memory. A broker must call this before its first request, because its
+    /// Keeps the times of repeated commits in memory. A broker must call this before its first request, because its
     /// expiry must allow for the repeats of earlier runs.
     pub fn with_repeats(mut self, clock: Arc<dyn Clock>) -> Self {
         let repeats = Arc::new(Repeats::new(clock));
