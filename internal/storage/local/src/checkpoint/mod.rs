@@ -258,6 +258,8 @@ impl Checkpointer {
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
         // The ring grows until the checkpoint is complete, and its zeros cost more than these small writes.
         let backlog = || ring.backlog().max(Backlog::HIGH);
+        // If space is short, the sorter waits until this checkpoint has released sealed files.
+        let headroom = if self.files.sealed.space.is_urgent() { 0 } else { ring.headroom() };
         let written = thread::scope(|scope| {
             let growing = thread::Builder::new().name("checkpointer".into()).spawn_scoped(scope, || {
                 while !is_done.load(Ordering::Acquire) && !ring.is_stopped() {
@@ -268,7 +270,7 @@ impl Checkpointer {
             });
             let written = catch_unwind(AssertUnwindSafe(|| {
                 self.writer.seal_before(sequence, permission)?;
-                self.writer.write(sequence, false, ring.headroom(), &backlog)
+                self.writer.write(sequence, false, headroom, &backlog)
             }));
             is_done.store(true, Ordering::Release);
             ring.wake();

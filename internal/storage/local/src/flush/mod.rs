@@ -157,6 +157,7 @@ impl Flusher {
     }
 
     fn pause(&self) {
+        self.arena.throttle(None);
         let mut state = self.queues.flush.state.lock();
         if !state.stop && !state.check_now {
             self.queues.flush.wake.wait_for(&mut state, self.full_disk_pause);
@@ -201,6 +202,9 @@ impl Flusher {
 
     /// How many bytes producers may write during a job of the flusher: half of those that would make its backlog urgent.
     fn headroom(&self, entries: usize) -> u64 {
+        if self.sorter.is_awaited() {
+            return 0;
+        }
         let in_arena =
             (self.arena.limit() / 4 * 3).saturating_sub(self.arena.held() + entries * TAIL_ENTRY_COST);
         self.ring.headroom().min(in_arena as u64 / 2)

@@ -214,10 +214,18 @@ impl Sorter {
     fn pay(&mut self, bytes: usize) {
         self.lag = self.lag.saturating_sub(bytes as u64);
         self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };
-        let is_behind = self.debt > self.arena.limit() as i64;
         let new_debt = bytes * 3 / 4;
         let new_bytes = (new_debt * 100).checked_div(self.decision.percent as usize);
-        self.arena.throttle(new_bytes.filter(|_| is_behind));
+        self.arena.throttle(new_bytes.filter(|_| self.is_behind()));
+    }
+
+    fn is_behind(&self) -> bool {
+        self.debt > self.arena.limit() as i64
+    }
+
+    /// Whether producers or the disk's space depend on the next step, so that the flusher must not pause.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.is_behind() || self.files.sealed.space.is_urgent()
     }
 
     fn sort_window(

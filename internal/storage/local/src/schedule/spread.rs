@@ -15,7 +15,7 @@ const JOB_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Spread<'a> {
     gate: &'a Gate,
-    /// `None` for a small job.
+    /// `None` for a job that is small, or has no time.
     interval: Option<Duration>,
     next: Duration,
 }
@@ -24,7 +24,8 @@ impl Gate {
     /// Plans a job for this many logs, which should end before producers have written `headroom` more bytes.
     pub(crate) fn spread(&self, logs: usize, headroom: u64) -> Spread<'_> {
         let time = self.time_for(headroom).min(JOB_TIME_MAX);
-        let interval = (logs > BURST_LOGS).then(|| time.div_f64(logs as f64).min(INTERVAL_MAX));
+        let interval =
+            (logs > BURST_LOGS && headroom > 0).then(|| time.div_f64(logs as f64).min(INTERVAL_MAX));
         Spread { gate: self, interval, next: Duration::ZERO }
     }
 }
