@@ -1,10 +1,10 @@
-//! Makes a slow disk out of a fast one, with a cgroup that limits writes.
+//! Makes a slow disk or a small machine out of a fast one, with cgroups.
 //!
-//! The benchmark itself enters the cgroup, so the limit applies to its measurements of the disk and to every
-//! broker that it starts. The cgroup is a child of the one that the benchmark was in, so other limits stay.
+//! Invariant: each cgroup is a child of the one that the benchmark was in, so other limits stay.
 
 use std::{
-    fmt, fs,
+    fmt,
+    fs::{self, File},
     path::{Path, PathBuf},
     process,
 };
@@ -14,108 +14,217 @@ use ottla_bench_harness::{
     failure::{Doing, Result},
 };
 
-/// The most that may be written in a second.
+/// The machines of `--machine`.
+pub const MACHINES: [Rented; 2] = [
+    Rented {
+        name: "cloud",
+        memory_mib: 1024,
+        cpu_percent: None,
+        disk: Rates { mb_per_s: 125, operations_per_s: Some(3000) },
+        rows: "sustained-wide,light-wide,medium-wide,light-sorting,light-neighbour",
+        cold_bytes: 1_000_000_000,
+    },
+    Rented {
+        name: "cheap",
+        memory_mib: 256,
+        cpu_percent: Some(50),
+        disk: Rates { mb_per_s: 20, operations_per_s: Some(300) },
+        rows: "after-burst,import,time-search,commit-bytes",
+        cold_bytes: 450_000_000,
+    },
+];
+
+/// The limits of a rented server, and the defaults for measuring it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rented {
+    pub name: &'static str,
+    /// It includes the page cache.
+    pub memory_mib: u64,
+    /// The share of one core. `None` for all cores.
+    cpu_percent: Option<u64>,
+    /// Reads and writes each get this much.
+    pub disk: Rates,
+    pub rows: &'static str,
+    pub cold_bytes: u64,
+}
+
+impl fmt::Display for Rented {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cpu = self.cpu_percent.map_or("all cores".to_owned(), |percent| format!("{percent} % of a core"));
+        write!(f, "{} MiB, {cpu}, {}, and the same for reads", self.memory_mib, self.disk)
+    }
+}
+
+/// The most that a disk may transfer in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rates {
-    /// Megabytes.
     pub mb_per_s: u64,
-    /// Operations. `None` for any number.
-    pub writes_per_s: Option<u64>,
+    /// `None` for any number.
+    pub operations_per_s: Option<u64>,
 }
 
 impl fmt::Display for Rates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} MB/s", self.mb_per_s)?;
-        self.writes_per_s.map_or(Ok(()), |writes| write!(f, " and {writes} writes a second"))
+        self.operations_per_s.map_or(Ok(()), |writes| write!(f, " and {writes} writes a second"))
     }
-}
-
-/// A limit on writes to a disk. Dropping it removes the cgroup, so all brokers must have ended before.
-pub struct WriteLimit {
-    parent: PathBuf,
-    own: PathBuf,
-    /// Whether the benchmark enabled the controller `io` for the children of `parent`.
-    enabled_io: bool,
-    /// The version of cgroups that enforces the limit.
-    pub version: Version,
 }
 
 /// A version of cgroups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// With the controller `blkio`, which does not limit background write-back.
+    /// Each controller has its own hierarchy. `blkio` does not limit background write-back.
     V1,
-    /// With the controller `io`.
+    /// All controllers share a hierarchy.
     V2,
 }
 
-impl WriteLimit {
+/// The cgroups that enforce limits. Dropping this removes them, so all brokers must have ended before.
+pub struct Cgroups {
+    pub version: Version,
+    /// The benchmark's original cgroup in the hierarchy that controls I/O.
+    parent: PathBuf,
+    /// One cgroup for each hierarchy. The first controls I/O.
+    limited: Vec<PathBuf>,
+    /// The controllers of version 2 that the benchmark has enabled for the children of `parent`.
+    enabled: Vec<&'static str>,
+}
+
+impl Cgroups {
     /// Limits the writes of this process and of its future children to the disk of `device`.
-    pub fn enter(device: &Device, rates: Rates) -> Result<WriteLimit> {
-        let bytes_per_s = rates.mb_per_s * 1_000_000;
-        let disk = device.disk_number().doing("find the disk")?;
-        let memberships = fs::read_to_string("/proc/self/cgroup").doing("read /proc/self/cgroup")?;
-        let (version, parent) = current(&memberships).ok_or("this process is in no cgroup")?;
-        let own = parent.join(format!("ottla-bench-{}", process::id()));
-        fs::create_dir(&own).doing(format_args!("create {}", own.display()))?;
-        let mut limit = WriteLimit { parent, own, enabled_io: false, version };
-        join(&limit.own)?;
-        match version {
-            Version::V1 => {
-                set(&limit.own, "blkio.throttle.write_bps_device", &format!("{disk} {bytes_per_s}"))?;
-                if let Some(writes) = rates.writes_per_s {
-                    set(&limit.own, "blkio.throttle.write_iops_device", &format!("{disk} {writes}"))?;
-                }
-            }
-            Version::V2 => {
-                if !limit.own.join("io.max").exists() {
-                    // The kernel refuses this while the parent has processes of its own.
-                    set(&limit.parent, "cgroup.subtree_control", "+io")?;
-                    limit.enabled_io = true;
-                }
-                let writes = rates.writes_per_s.map_or("max".to_owned(), |writes| writes.to_string());
-                set(&limit.own, "io.max", &format!("{disk} wbps={bytes_per_s} wiops={writes}"))?;
-            }
-        }
-        Ok(limit)
+    pub fn limit_writes(device: &Device, rates: Rates) -> Result<Cgroups> {
+        let cgroups = Cgroups::create()?;
+        cgroups.throttle("write", device, Some(rates))?;
+        join(&cgroups.limited[0])?;
+        Ok(cgroups)
     }
 
-    fn leave(&self) -> Result<()> {
-        if self.enabled_io {
-            set(&self.parent, "cgroup.subtree_control", "-io")?;
+    /// Creates a machine for the processes that enter through [`Cgroups::member_lists`].
+    pub fn imitate(device: &Device, machine: Rented) -> Result<Cgroups> {
+        let mut cgroups = Cgroups::create()?;
+        cgroups.limit_disk(device, Some(machine.disk))?;
+        let (memory_max, swap, cpu_max) = match cgroups.version {
+            Version::V1 => ("memory.limit_in_bytes", "memory.swappiness", "cpu.cfs_quota_us"),
+            Version::V2 => ("memory.max", "memory.swap.max", "cpu.max"),
+        };
+        let memory = cgroups.add("memory")?;
+        set(&memory, memory_max, machine.memory_mib << 20)?;
+        if memory.join(swap).exists() {
+            set(&memory, swap, 0)?;
+        }
+        if let Some(percent) = machine.cpu_percent {
+            // Microseconds in each period of 100 ms.
+            set(&cgroups.add("cpu")?, cpu_max, percent * 1000)?;
+        }
+        Ok(cgroups)
+    }
+
+    /// Sets or removes the limits on reads and writes for the disk of `device`.
+    pub fn limit_disk(&self, device: &Device, rates: Option<Rates>) -> Result<()> {
+        self.throttle("read", device, rates)?;
+        self.throttle("write", device, rates)
+    }
+
+    /// Opens the file `cgroup.procs` of each cgroup.
+    pub fn member_lists(&self) -> Result<Vec<File>> {
+        let open =
+            |dir: &PathBuf| File::options().write(true).open(dir.join("cgroup.procs")).doing(dir.display());
+        self.limited.iter().map(open).collect()
+    }
+
+    fn create() -> Result<Cgroups> {
+        let (version, parent, io) = match own_cgroup("blkio") {
+            Ok(parent) => (Version::V1, parent, "blkio"),
+            Err(_) => (Version::V2, own_cgroup("")?, "io"),
+        };
+        let mut cgroups = Cgroups { version, parent, limited: Vec::new(), enabled: Vec::new() };
+        if let Some(dir) = cgroups.unlimited() {
+            fs::create_dir(&dir).doing(format_args!("create {}", dir.display()))?;
+            join(&dir)?;
+        }
+        cgroups.add(io)?;
+        Ok(cgroups)
+    }
+
+    /// The benchmark's own cgroup in version 2, which enables controllers only if the parent has no processes.
+    fn unlimited(&self) -> Option<PathBuf> {
+        (self.version == Version::V2).then(|| self.parent.join(format!("ottla-bench-{}-self", process::id())))
+    }
+
+    /// Returns a cgroup that has this controller.
+    fn add(&mut self, controller: &'static str) -> Result<PathBuf> {
+        let parent = if self.version == Version::V1 { own_cgroup(controller)? } else { self.parent.clone() };
+        let dir = parent.join(format!("ottla-bench-{}", process::id()));
+        if !self.limited.contains(&dir) {
+            fs::create_dir(&dir).doing(format_args!("create {}", dir.display()))?;
+            self.limited.push(dir.clone());
+        }
+        if self.version == Version::V2 && !dir.join(format!("{controller}.max")).exists() {
+            set(&parent, "cgroup.subtree_control", format!("+{controller}"))?;
+            self.enabled.push(controller);
+        }
+        Ok(dir)
+    }
+
+    fn throttle(&self, direction: &str, device: &Device, rates: Option<Rates>) -> Result<()> {
+        let disk = device.disk_number().doing("find the disk")?;
+        let bytes = rates.map(|rates| rates.mb_per_s * 1_000_000);
+        for (unit, limit) in [("bps", bytes), ("iops", rates.and_then(|rates| rates.operations_per_s))] {
+            let (file, value) = match self.version {
+                Version::V1 => {
+                    (format!("blkio.throttle.{direction}_{unit}_device"), limit.unwrap_or(0).to_string())
+                }
+                Version::V2 => {
+                    let limit = limit.map_or("max".to_owned(), |limit| limit.to_string());
+                    ("io.max".to_owned(), format!("{}{unit}={limit}", &direction[..1]))
+                }
+            };
+            set(&self.limited[0], &file, format!("{disk} {value}"))?;
+        }
+        Ok(())
+    }
+
+    fn remove(&self) -> Result<()> {
+        for controller in &self.enabled {
+            set(&self.parent, "cgroup.subtree_control", format!("-{controller}"))?;
         }
         join(&self.parent)?;
-        fs::remove_dir(&self.own).doing("remove it")
+        self.limited
+            .iter()
+            .chain(&self.unlimited())
+            .try_for_each(|dir| fs::remove_dir(dir).doing(dir.display()))
     }
 }
 
-impl Drop for WriteLimit {
+impl Drop for Cgroups {
     fn drop(&mut self) {
-        if let Err(failure) = self.leave() {
-            eprintln!("the cgroup {} remains: {failure}", self.own.display());
+        if let Err(failure) = self.remove() {
+            eprintln!("cgroups named ottla-bench-{} may remain: {failure}", process::id());
         }
     }
 }
 
 fn join(cgroup: &Path) -> Result<()> {
-    set(cgroup, "cgroup.procs", &process::id().to_string())
+    set(cgroup, "cgroup.procs", process::id())
 }
 
 /// Writes to a control file, which must exist.
-fn set(cgroup: &Path, file: &str, value: &str) -> Result<()> {
+fn set(cgroup: &Path, file: &str, value: impl fmt::Display) -> Result<()> {
     let path = cgroup.join(file);
-    let written = fs::metadata(&path).and_then(|_| fs::write(&path, value));
-    written.doing(format_args!("write {value:?} to {}", path.display()))
+    let written = fs::metadata(&path).and_then(|_| fs::write(&path, value.to_string()));
+    written.doing(format_args!("write \"{value}\" to {}", path.display()))
 }
 
-/// The cgroup that controls the I/O of a process, from its file `cgroup` in /proc.
-fn current(memberships: &str) -> Option<(Version, PathBuf)> {
-    let find = |version, controller: &str| {
-        let start = format!("{controller}:/");
-        let path = memberships.lines().find_map(|line| line.split_once(':')?.1.strip_prefix(&start))?;
-        Some((version, Path::new("/sys/fs/cgroup").join(controller).join(path)))
-    };
-    find(Version::V1, "blkio").or_else(|| find(Version::V2, ""))
+/// The cgroup of this process for a controller of version 1. The empty name stands for version 2.
+fn own_cgroup(controller: &str) -> Result<PathBuf> {
+    let memberships = fs::read_to_string("/proc/self/cgroup").doing("read /proc/self/cgroup")?;
+    Ok(find(&memberships, controller).ok_or_else(|| format!("this process is in no cgroup {controller}"))?)
+}
+
+fn find(memberships: &str, controller: &str) -> Option<PathBuf> {
+    let mut lines = memberships.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
+    let (names, path) = lines.find(|(names, _)| names.split(',').any(|name| name == controller))?;
+    Some(Path::new("/sys/fs/cgroup").join(names).join(path))
 }
 
 #[cfg(test)]
@@ -123,9 +232,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hierarchy_that_controls_io_is_found() {
-        assert_eq!(current("7:blkio:/a\n0::/b\n"), Some((Version::V1, "/sys/fs/cgroup/blkio/a".into())));
-        assert_eq!(current("0::/b/c.scope\n"), Some((Version::V2, "/sys/fs/cgroup/b/c.scope".into())));
-        assert_eq!(current("1:cpu:/\n"), None);
+    fn the_hierarchy_of_a_controller_is_found() {
+        let check =
+            |controller| find("7:blkio:/a\n3:cpuset:/\n2:cpu,cpuacct:/d\n0::/b/c.scope\n", controller);
+        assert_eq!(check("blkio"), Some("/sys/fs/cgroup/blkio/a".into()));
+        assert_eq!(check("cpu"), Some("/sys/fs/cgroup/cpu,cpuacct/d".into()));
+        assert_eq!(check(""), Some("/sys/fs/cgroup/b/c.scope".into()));
+        assert_eq!(check("memory"), None);
     }
 }

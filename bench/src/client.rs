@@ -23,6 +23,8 @@ use crate::{
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
+/// The time that asks ListOffsets for the latest offset.
+const LATEST: i64 = -1;
 /// The maximum length of a response in bytes.
 const ANSWER_MAX: u32 = 64 << 20;
 /// How long creating a topic may take, until every partition responds.
@@ -200,13 +202,19 @@ fn until_done(
 
 /// The latest offset of each partition, by partition.
 pub fn latest_offsets(addr: SocketAddr, topic: &Topic) -> Result<Vec<i64>> {
-    let mut client = Client::connect(addr, Duration::from_secs(60)).doing("connect")?;
-    let answer = client.call(&frames::latest_offsets(&topic.name, topic.partitions)).doing("list offsets")?;
+    offsets_at(addr, topic, LATEST)
+}
+
+/// The first offset of each partition at or after a time, by partition.
+pub fn offsets_at(addr: SocketAddr, topic: &Topic, time_ms: i64) -> Result<Vec<i64>> {
+    let mut client = Client::connect(addr, TOPIC_TIMEOUT).doing("connect")?;
+    let answer =
+        client.call(&frames::list_offsets(&topic.name, topic.partitions, time_ms)).doing("list offsets")?;
     let mut offsets = vec![-1; topic.partitions as usize];
-    for (partition, error, offset) in frames::read_latest_offsets(&answer).doing("list offsets")? {
+    for (partition, error, offset) in frames::read_listed_offsets(&answer).doing("list offsets")? {
         if error != frames::NONE {
             let name = frames::error_name(error);
-            return Err(format!("latest offset of {}-{partition}: {error} ({name})", topic.name).into());
+            return Err(format!("offset of {}-{partition}: {error} ({name})", topic.name).into());
         }
         if let Some(slot) = usize::try_from(partition).ok().and_then(|index| offsets.get_mut(index)) {
             *slot = offset;
@@ -245,8 +253,8 @@ fn try_create(addr: SocketAddr, topic: &Topic) -> io::Result<Option<String>> {
     if led < topic.partitions {
         return Ok(Some(format!("{led} of {} partitions have a leader", topic.partitions)));
     }
-    let answer = client.call(&frames::latest_offsets(&topic.name, topic.partitions))?;
-    let offsets = frames::read_latest_offsets(&answer).map_err(io::Error::other)?;
+    let answer = client.call(&frames::list_offsets(&topic.name, topic.partitions, LATEST))?;
+    let offsets = frames::read_listed_offsets(&answer).map_err(io::Error::other)?;
     let ready = offsets.iter().filter(|(_, error, _)| *error == frames::NONE).count();
     if ready < topic.partitions as usize {
         return Ok(Some(format!("{ready} of {} partitions answer", topic.partitions)));

@@ -29,8 +29,8 @@ pub use self::{
     batch::{Batch, first_base_offset, verify},
     errors::{NONE, error_name},
     topics::{
-        create_topics, delete_topics, latest_offsets, metadata, read_all_created, read_all_deleted,
-        read_created, read_latest_offsets, read_leaders,
+        create_topics, delete_topics, list_offsets, metadata, read_all_created, read_all_deleted,
+        read_created, read_leaders, read_listed_offsets,
     },
     wire::Malformed,
 };
@@ -281,7 +281,7 @@ mod tests {
             let _ = read_fetched(bytes);
             let _ = read_leaders(bytes);
             let _ = read_created(bytes);
-            let _ = read_latest_offsets(bytes);
+            let _ = read_listed_offsets(bytes);
         }
     }
 }

@@ -42,7 +42,7 @@ use ottla_bench_harness::{
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::{
-    cgroup::WriteLimit,
+    cgroup::Cgroups,
     client::Client,
     journal::{Binary, Journal},
     options::{Command, Options},
@@ -102,18 +102,17 @@ fn run(options: Options) -> Result<bool> {
     let scratch = Scratch::create(&options.dir)?;
     let options = Options { dir: scratch.dir.clone(), ..options };
     let device = Device::of(&options.dir).doing("find the disk")?;
-    let write_limit = options.disk_limit.map(|rates| {
-        let device = device.as_ref().ok_or("the data directory is not on a single block device")?;
-        WriteLimit::enter(device, rates)
-    });
-    let write_limit = write_limit.transpose().doing("--disk-limit (see README.md)")?;
+    let cgroups = limit(&options, device.as_ref()).doing("set the limits (see METHOD.md)")?;
     let limits = disk::limits(&options.dir, Duration::from_secs(1)).doing("measure the disk")?;
     let mut machine = Machine::describe(&options.dir, &limits).doing("describe the machine")?;
     if let Some(version) = options.resume.then(kafka::java_version).flatten() {
         machine.lines.push(("Apache Kafka", format!("{} on {version}", kafka::VERSION)));
     }
-    if let Some((limit, rates)) = write_limit.as_ref().zip(options.disk_limit) {
+    if let Some((limit, rates)) = cgroups.as_ref().zip(options.disk_limit) {
         machine.lines.push(("limit on writes", format!("{rates}, by cgroup {:?}", limit.version)));
+    }
+    if let Some((cgroups, rented)) = cgroups.as_ref().zip(options.machine) {
+        machine.lines.push(("limits of the broker", format!("{rented}, by cgroup {:?}", cgroups.version)));
     }
     machine.lines.extend(binary.as_ref().map(|binary| ("Ottla", binary.describe())));
     for (what, value) in &machine.lines {
@@ -136,6 +135,7 @@ fn run(options: Options) -> Result<bool> {
         floor: None,
         sleeper: Sleeper::start(),
         leftovers,
+        cgroups,
     };
     runner::measure(&mut context, &chosen, &mut journal, &mut results)?;
 
@@ -147,6 +147,16 @@ fn run(options: Options) -> Result<bool> {
         report::write_page(&results, &machine, options)?;
     }
     Ok(!results.any_failed())
+}
+
+/// Creates the cgroups of `--machine` or `--disk-limit`.
+fn limit(options: &Options, device: Option<&Device>) -> Result<Option<Cgroups>> {
+    let device = device.ok_or("the data directory is not on a single block device");
+    match (options.machine, options.disk_limit) {
+        (Some(machine), _) => Cgroups::imitate(device?, machine).map(Some),
+        (None, Some(rates)) => Cgroups::limit_writes(device?, rates).map(Some),
+        (None, None) => Ok(None),
+    }
 }
 
 /// Fails if a broker of the user does not run, and says which rows cannot measure it.
@@ -173,7 +183,7 @@ fn install(options: &Options, chosen: &[&Row]) -> Result<(Installed, Option<Kafk
     let old = chosen.iter().any(|row| starts_kafka(row) && row.has(Trait::OldKafka));
     // Kept runs belong to a binary, even if this call does not start it.
     let ottla = options.kinds.contains(&Kind::Ottla) || options.resume;
-    let install = |binary| Ottla::install(binary, &options.memory, &options.ottla_settings, home);
+    let install = |binary| Ottla::install(binary, options.memory.as_deref(), &options.ottla_settings, home);
     let installed = Installed {
         kafka: new.then(|| Kafka::install(settings, home)).transpose()?,
         ottla: ottla.then(|| install(options.ottla.as_deref())).transpose()?,

@@ -7,7 +7,10 @@ use std::{
 
 use ottla_bench_harness::broker::Kind;
 
-use crate::{cgroup::Rates, rows};
+use crate::{
+    cgroup::{MACHINES, Rates, Rented},
+    rows,
+};
 
 /// The output of `--help`.
 pub const HELP: &str = "\
@@ -32,14 +35,16 @@ ottla-bench: compares Ottla with Apache Kafka, and with the floor: a server that
   --quick             the rows of the write path in 3 short passes without Kafka: about 20 minutes
   --full              20 GB in the rows start and restart-unsorted, and 8 GB of cold data (default 2 GB each)
   --kill-gb N         this many GB in the rows start and restart-unsorted
-  --cold-gb N         this many GB of cold data, in the rows cold-…, catch-up, during-deletion and during-sorting
+  --cold-gb N         this many GB of cold data, in the rows cold-…, catch-up, during-… and those of --machine
   --groups N          this many groups in the rows idle-groups and group-restart (default 10000)
   --ottla PATH        the broker to measure (default: built from this checkout)
-  --memory SIZE       Ottla's memory budget (default 256MiB)
+  --memory SIZE       Ottla's memory budget (default 256MiB; with --machine, Ottla chooses it)
   --ottla-set K=V     an additional setting of Ottla; may be repeated
   --kafka-set K=V     an additional setting of Apache Kafka; may be repeated
   --dir PATH          where data goes (default: .cache/run in the directory of the benchmark)
   --disk-limit N[,W]  limit writes to the disk of --dir to N MB/s, and to W operations a second (needs root)
+  --machine NAME      limit the broker like a rented server, and run the rows for it on Ottla (needs root):
+                      cloud has 1 GiB, 125 MB/s and 3,000 operations a second; cheap has 256 MiB, half a core, 20 and 300
   --json PATH         where raw figures go, one JSON object per line (default: .cache/figures.jsonl)
   --verify            check the CRC of all fetched data (costs CPU time of the generator)
   --strace            an additional round under strace in each produce row; its counts are in the raw figures
@@ -84,8 +89,8 @@ pub struct Options {
     pub ottla: Option<PathBuf>,
     /// Another binary of Ottla, to compare with.
     pub baseline: Option<PathBuf>,
-    /// Ottla's memory budget, as passed on the command line.
-    pub memory: String,
+    /// Ottla's memory budget, as passed on the command line. `None` lets Ottla choose.
+    pub memory: Option<String>,
     /// Additional settings of Ottla, each as `name=value`.
     pub ottla_settings: Vec<String>,
     /// Additional settings of Kafka, each as `name=value`.
@@ -94,6 +99,8 @@ pub struct Options {
     pub dir: PathBuf,
     /// The limit on writes to the disk.
     pub disk_limit: Option<Rates>,
+    /// The limits of each broker.
+    pub machine: Option<Rented>,
     /// The file for the raw figures.
     pub json: PathBuf,
     /// Whether to write RESULTS.md.
@@ -139,7 +146,7 @@ pub enum Command {
 pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> Result<Command, String> {
     let mut options = Options {
         home: home.to_owned(),
-        rows: rows::ALL.iter().map(|row| row.name).collect(),
+        rows: rows::of_full_run().iter().map(|row| row.name).collect(),
         kinds: Vec::new(),
         running: Vec::new(),
         seconds: 2.5,
@@ -156,11 +163,12 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         cold_bytes: 2_000_000_000,
         ottla: None,
         baseline: None,
-        memory: "256MiB".to_owned(),
+        memory: Some("256MiB".to_owned()),
         ottla_settings: Vec::new(),
         kafka_settings: Vec::new(),
         dir: home.join(".cache/run"),
         disk_limit: None,
+        machine: None,
         json: home.join(".cache/figures.jsonl"),
         write_results: false,
         output: home.to_owned(),
@@ -170,7 +178,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         strace: false,
     };
     let args = Vec::from_iter(args);
-    // `--quick` only changes defaults, so its position does not matter.
+    // `--quick` and `--machine` change defaults first, so their position does not matter.
     let quick = args.iter().any(|arg| arg == "--quick");
     if quick {
         options.rows = row_names(&rows::QUICK.map(|(name, _)| name).join(","))?;
@@ -179,6 +187,10 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         (options.hot_bytes, options.cold_bytes, options.kill_bytes) = (256 << 20, 1_000_000_000, 300_000_000);
     }
     let (mut only, mut passes, mut long_seconds) = (None, None, None);
+    if let Some([_, name]) = args.array_windows().rfind(|[arg, _]| arg == "--machine") {
+        options.set_machine(name)?;
+        only = Some(vec![Kind::Ottla]);
+    }
     let is_round = |seconds: f64| (0.2..=3600.0).contains(&seconds);
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {
@@ -196,6 +208,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
             "--rounds" => options.rounds = number(&arg, &value()?, |n| (1..=100).contains(&n))?,
             "--passes" => passes = Some(number(&arg, &value()?, |n| (1..=100).contains(&n))?),
             "--quick" => {}
+            "--machine" => drop(value()?),
             "--baseline" => options.baseline = Some(value()?.into()),
             "--full" => (options.kill_bytes, options.cold_bytes) = (20_000_000_000, 8_000_000_000),
             "--kill-gb" => options.kill_bytes = gigabytes(&arg, &value()?)?,
@@ -203,9 +216,8 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
             "--groups" => options.groups = number(&arg, &value()?, |n| (1..=99_999).contains(&n))?,
             "--ottla" => options.ottla = Some(value()?.into()),
             "--memory" => {
-                options.memory = value()?;
-                size(&options.memory)
-                    .ok_or_else(|| format!("--memory {}: not a size such as 256MiB", options.memory))?;
+                let text = options.memory.insert(value()?);
+                size(text).ok_or_else(|| format!("--memory {text}: not a size such as 256MiB"))?;
             }
             "--ottla-set" => options.ottla_settings.push(setting(&arg, value()?)?),
             "--kafka-set" => options.kafka_settings.push(setting(&arg, value()?)?),
@@ -230,8 +242,11 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
     let running = options.running.iter().map(|running| running.kind);
     let baseline = options.baseline.as_ref().map(|_| Kind::Baseline);
     options.kinds = STARTED.into_iter().filter(is_started).chain(baseline).chain(running).collect();
-    if options.disk_limit.is_some() && !options.running.is_empty() {
-        return Err("--disk-limit cannot limit a --broker".to_owned());
+    if options.disk_limit.is_some() && options.machine.is_some() {
+        return Err("--machine has its own limits; leave out --disk-limit".to_owned());
+    }
+    if options.is_limited() && !options.running.is_empty() {
+        return Err("--disk-limit and --machine cannot limit a --broker".to_owned());
     }
     Ok(Command::Run(Box::new(options)))
 }
@@ -242,7 +257,7 @@ impl Options {
         let mut text = format!(
             "Rounds of {} s, bursts of {} s, fixed loads of {} s, and sustained rounds of {} s; {} rounds per row, \
              of which the last counts; {} MiB of hot data, {} GB of cold data, and {} GB before SIGKILL; {} groups; \
-             Ottla with `--memory {}`",
+             Ottla with {}",
             self.seconds,
             self.burst_seconds,
             self.fixed_seconds,
@@ -252,7 +267,7 @@ impl Options {
             self.cold_bytes as f64 / 1e9,
             self.kill_bytes as f64 / 1e9,
             self.groups,
-            self.memory
+            self.memory.as_ref().map_or("its default budget".to_owned(), |size| format!("`--memory {size}`"))
         );
         for (is_set, flag) in [
             (self.skip_sorting, "skip-sorting"),
@@ -277,7 +292,25 @@ impl Options {
 
     /// Ottla's memory budget in bytes.
     pub fn memory_bytes(&self) -> u64 {
-        size(&self.memory).expect("parsed before")
+        let default_mib = self.machine.map_or(256, |machine| (machine.memory_mib / 2).min(256));
+        self.memory.as_deref().and_then(size).unwrap_or(default_mib << 20)
+    }
+
+    /// Whether cgroups slow the brokers down.
+    pub fn is_limited(&self) -> bool {
+        self.disk_limit.is_some() || self.machine.is_some()
+    }
+
+    fn set_machine(&mut self, name: &str) -> Result<(), String> {
+        let machine = MACHINES.into_iter().find(|machine| machine.name == name);
+        let machine = machine.ok_or_else(|| format!("--machine {name}: it must be cloud or cheap"))?;
+        self.machine = Some(machine);
+        self.rows = row_names(machine.rows)?;
+        self.cold_bytes = machine.cold_bytes;
+        self.memory = None;
+        self.fixed_seconds = 25.0;
+        self.long_seconds = 15.0;
+        Ok(())
     }
 
     fn set_seconds(&mut self, seconds: f64) {
@@ -306,7 +339,7 @@ fn rates(arg: &str, text: &str) -> Result<Rates, String> {
     let (megabytes, writes) = text.split_once(',').map_or((text, None), |(left, right)| (left, Some(right)));
     Ok(Rates {
         mb_per_s: number(arg, megabytes, |n| (10..=100_000).contains(&n))?,
-        writes_per_s: writes
+        operations_per_s: writes
             .map(|text| number(arg, text, |n| (100..=10_000_000).contains(&n)))
             .transpose()?,
     })
@@ -404,6 +437,18 @@ mod tests {
         let limit = |line| check(line).unwrap().disk_limit.unwrap().to_string();
         assert_eq!(limit("--disk-limit 300"), "300 MB/s");
         assert_eq!(limit("--disk-limit 125,3000"), "125 MB/s and 3000 writes a second");
+    }
+
+    #[test]
+    fn a_machine_has_its_own_defaults() {
+        let cheap = check("--machine cheap").unwrap();
+        assert_eq!((cheap.memory_bytes(), cheap.memory, cheap.kinds), (128 << 20, None, vec![Kind::Ottla]));
+        assert!(cheap.rows.contains(&"import") && !check("").unwrap().rows.contains(&"import"));
+        let own = check("--rows steady --seconds 7 --machine cloud").unwrap();
+        assert_eq!((own.rows, own.fixed_seconds), (vec!["steady"], 7.0));
+        for line in ["--machine", "--machine large", "--machine cloud --disk-limit 125"] {
+            assert!(check(line).unwrap_err().starts_with("--machine"), "{line}");
+        }
     }
 
     #[test]

@@ -45,8 +45,10 @@ pub fn measure(
     let mut append_rates = Vec::new();
     for turn in steps.chunk_by(|a, b| (a.pass, a.kind) == (b.pass, b.kind)) {
         let key = (turn[0].pass, turn[0].kind);
-        if turn.iter().any(|step| step.row.has(Trait::Disk)) && append_rates.iter().all(|(of, _)| *of != key)
-        {
+        // The benchmark is outside the limits of a machine, so it cannot measure that disk.
+        let needs_rate =
+            context.options.machine.is_none() && turn.iter().any(|step| step.row.has(Trait::Disk));
+        if needs_rate && append_rates.iter().all(|(of, _)| *of != key) {
             append_rates.push((key, append_rate(context, turn[0].kind)?));
         }
         let append_rate = append_rates.iter().find(|(of, _)| *of == key).map(|(_, rate)| *rate);
@@ -141,6 +143,10 @@ fn run(context: &mut Context, step: &Step, append_rate: Option<f64>) -> Result<F
     if let Some(rate) = append_rate.filter(|_| step.row.has(Trait::Disk)) {
         figures.set("append_mb_per_s", rate / 1e6);
         figures.set_ratio("share_of_disk", "mb_per_s", "append_mb_per_s");
+    }
+    if let Some(machine) = context.options.machine.filter(|_| step.row.has(Trait::Disk)) {
+        figures.set("limit_mb_per_s", machine.disk.mb_per_s as f64);
+        figures.set_ratio("share_of_limit", "mb_per_s", "limit_mb_per_s");
     }
     figures.set("unix_s", (context.now_ms() / 1000) as f64);
     figures.set("run_seconds", started.elapsed().as_secs_f64());

@@ -42,7 +42,12 @@ pub fn run(options: &Options, home: &Path, interrupted: &AtomicBool) -> Result<R
         kafka: wants(Kind::Kafka).then(|| Kafka::install(&options.kafka_settings, bench)).transpose()?,
         ottla: wants(Kind::Ottla)
             .then(|| {
-                Ottla::install(options.ottla.as_deref(), &options.memory, &options.ottla_settings, bench)
+                Ottla::install(
+                    options.ottla.as_deref(),
+                    Some(&options.memory),
+                    &options.ottla_settings,
+                    bench,
+                )
             })
             .transpose()?,
     };

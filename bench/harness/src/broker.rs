@@ -4,8 +4,10 @@
 //! if the benchmark itself is killed. A borrowed [`Broker`] never sends a signal.
 
 use std::{
-    fs,
+    fs::{self, File},
+    io::Write,
     net::SocketAddr,
+    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::Command,
     time::{Duration, Instant},
@@ -181,6 +183,19 @@ impl Prepared {
     pub fn with_args(mut self, args: &[&str]) -> Prepared {
         self.command.args(args);
         self
+    }
+
+    /// Makes the process enter cgroups before each start. `member_lists` are their files `cgroup.procs`.
+    pub fn in_cgroups(mut self, member_lists: Vec<File>) -> Prepared {
+        let enter = move || member_lists.iter().try_for_each(|mut list| list.write_all(b"0"));
+        // SAFETY: between fork and exec, the closure only writes to open files. It neither allocates nor locks.
+        unsafe { self.command.pre_exec(enter) };
+        self
+    }
+
+    /// The data directory.
+    pub fn data(&self) -> PathBuf {
+        self.dir.join("data")
     }
 
     /// Starts the process, without waiting until the broker responds.

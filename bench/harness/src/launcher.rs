@@ -99,6 +99,13 @@ pub fn die_with_parent(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(request) }
 }
 
+/// Runs a tool, and fails unless it succeeds. Its output goes to the standard error.
+pub fn run_to_end(command: &mut Command) -> Result<()> {
+    let status = command.stdin(Stdio::null()).stdout(io::stderr()).status();
+    let status = status.doing(format_args!("run {}", command.get_program().display()))?;
+    if status.success() { Ok(()) } else { Err(format!("{command:?} failed ({status}); see above").into()) }
+}
+
 /// A loopback address whose port was free a moment ago.
 pub fn free_port() -> Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).doing("find a free port")?;

@@ -15,7 +15,8 @@ use crate::{
 /// An Ottla binary, with its memory budget and additional settings.
 pub struct Ottla {
     binary: PathBuf,
-    memory: String,
+    /// `None` keeps the default.
+    memory: Option<String>,
     settings: Vec<String>,
 }
 
@@ -24,7 +25,7 @@ impl Ottla {
     /// the benchmark.
     pub fn install(
         binary: Option<&Path>,
-        memory: &str,
+        memory: Option<&str>,
         more_settings: &[String],
         home: &Path,
     ) -> Result<Ottla> {
@@ -38,7 +39,7 @@ impl Ottla {
             "log.segment.delete.delay.ms=1000".to_owned(),
         ];
         settings.extend(more_settings.iter().cloned());
-        Ok(Ottla { binary, memory: memory.to_owned(), settings })
+        Ok(Ottla { binary, memory: memory.map(str::to_owned), settings })
     }
 
     /// The path of the binary.
@@ -49,7 +50,7 @@ impl Ottla {
     /// The command that starts the broker at `addr`, and with TLS at `tls`. Its data is in `dir`/data.
     pub fn prepare(&self, dir: &Path, addr: SocketAddr, tls: Option<SocketAddr>) -> Command {
         let mut command = ottla_command(&self.binary, dir, &addr.to_string());
-        command.arg("--memory").arg(&self.memory);
+        command.args(self.memory.iter().flat_map(|size| ["--memory", size]));
         if let Some(tls) = tls {
             command.arg("--listen").arg(format!("SSL://{tls}"));
             command.arg("--set").arg(format!("ssl.keystore.location={}", dir.join(KEYSTORE).display()));

@@ -53,8 +53,8 @@ pub fn metadata(topic: &str) -> Vec<u8> {
     w.finish()
 }
 
-/// A ListOffsets request for the latest offsets of partitions 0 to `partitions` of one topic.
-pub fn latest_offsets(topic: &str, partitions: i32) -> Vec<u8> {
+/// A ListOffsets request for the offsets at a time in partitions 0 to `partitions` of one topic.
+pub fn list_offsets(topic: &str, partitions: i32, time_ms: i64) -> Vec<u8> {
     let mut w = Writer::request(LIST_OFFSETS);
     w.i32(-1);
     w.i8(0);
@@ -64,7 +64,7 @@ pub fn latest_offsets(topic: &str, partitions: i32) -> Vec<u8> {
     for partition in 0..partitions {
         w.i32(partition);
         w.i32(-1);
-        w.i64(-1); // the latest offset
+        w.i64(time_ms);
         w.tags();
     }
     w.tags();
@@ -134,8 +134,8 @@ pub fn read_leaders(response: &[u8]) -> Result<i32, Malformed> {
     Ok(if topic_error == NONE { led } else { 0 })
 }
 
-/// Decodes the response to [`latest_offsets`]: `(partition, error code, offset)` for each partition.
-pub fn read_latest_offsets(response: &[u8]) -> Result<Vec<(i32, i16, i64)>, Malformed> {
+/// Decodes the response to [`list_offsets`]: `(partition, error code, offset)` for each partition.
+pub fn read_listed_offsets(response: &[u8]) -> Result<Vec<(i32, i16, i64)>, Malformed> {
     let mut r = Reader::response(response)?;
     r.skip(4)?;
     r.expect_array(1)?;

@@ -23,6 +23,7 @@ const REQUESTS: Shown = ("requests", "requests_per_s", "/s");
 const P50: Shown = ("p50", "p50_ms", "ms");
 const P99: Shown = ("p99", "p99_ms", "ms");
 const P999: Shown = ("p99.9", "p999_ms", "ms");
+const LONGEST: Shown = ("longest wait", "max_ms", "ms");
 const CPU_PER_GB: Shown = ("broker CPU per GB", "broker_cpu_ms_per_gb", "ms");
 const CPU_PER_REQUEST: Shown = ("broker CPU per request", "broker_cpu_us_per_request", "us");
 const GENERATOR: Shown = ("generator cores", "generator_cores", "");
@@ -37,6 +38,7 @@ const STOPS: [Shown; 2] = [
 const SORTING: [Shown; 2] =
     [("unsorted at the end", "unsorted_mb", "MB"), ("sorting afterwards", "sorting_s", "s")];
 const READ: Shown = ("read from the device meanwhile", "disk_read_mb", "MB");
+const SHARE_OF_LIMIT: Shown = ("share of the machine's limit", "share_of_limit", "");
 const SHARE_OF_DISK: Shown = ("share of the disk", "share_of_disk", "");
 
 /// A line of a table.
@@ -98,6 +100,7 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
                 P50,
                 P99,
                 P999,
+                LONGEST,
                 CPU_PER_REQUEST,
                 WRITTEN_PER_BYTE,
                 ("writes to the device", "disk_writes_per_s", "/s"),
@@ -190,6 +193,36 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
         "schedule" => schedule(&mut t),
         "scale" => scale(&mut t),
         "growth" => growth(&mut t),
+        "light-sorting" => {
+            t.show(&[P50, P99, P999, LONGEST]).require(P99, Limit(10.0));
+            t.show(&[
+                ("unsorted after the burst", "unsorted_mb", "MB"),
+                ("sorting beside the load", "seconds", "s"),
+            ]);
+            t.require(("unsorted after that time", "left_mb", "MB"), Limit(0.0));
+        }
+        "light-neighbour" => {
+            t.show(&[P50, P99, P999, LONGEST]).require(LONGEST, Limit(1000.0));
+        }
+        "after-burst" => {
+            t.case("burst", "burst.").show(&[THROUGHPUT]).show(&SORTING);
+            t.case("consumer after the burst", "after.").show(&[THROUGHPUT, READ]).show(&SORTING);
+            t.case("consumer of segments", "segments.").show(&[THROUGHPUT, READ]);
+            t.case("", "").require(("after the burst / segments", "share_of_segments", ""), Minimum(0.7));
+        }
+        "import" => {
+            t.show(&[P50, LONGEST]).show(&SORTING).require(LONGEST, Limit(2000.0));
+            t.case("import", "import.").show(&[("data", "mb", "MB"), THROUGHPUT]);
+            t.require(("free space at the end", "free_mib", "MiB"), Limit(1024.0));
+        }
+        "time-search" => {
+            t.show(&[("restart", "restart_s", "s")]).require(("first search", "first_s", "s"), Limit(3.0));
+            t.show(&[("second search", "second_s", "s")]);
+        }
+        "commit-bytes" => {
+            t.require(WRITTEN, Limit(16.0));
+            t.show(&[("writes to the device per request", "disk_writes_per_request", "")]);
+        }
         _ => return Vec::new(),
     }
     t.case("", "").require(("peak resident memory", "resident_peak_mib", "MiB"), Budget(64.0));
@@ -215,7 +248,7 @@ impl Lines {
 
     /// Adds lines. The stops of the machine follow the last latency.
     fn show(&mut self, shown: &[Shown]) -> &mut Lines {
-        let last_latency = shown.iter().rfind(|it| [P50, P99, P999].contains(it));
+        let last_latency = shown.iter().rfind(|it| [P50, P99, P999, LONGEST].contains(it));
         for one in shown {
             self.line(*one);
             if Some(one) == last_latency {
@@ -267,6 +300,7 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool, has_baseline: bool) {
         THROUGHPUT,
         ("the disk: durable appends by themselves", "append_mb_per_s", "MB/s"),
         SHARE_OF_DISK,
+        SHARE_OF_LIMIT,
         ("final sync", "final_sync_s", "s"),
         P50,
         P99,
@@ -285,6 +319,7 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool, has_baseline: bool) {
             t.also(THROUGHPUT, AtLeast(1.0));
         }
         "sustained-wide" => {
+            t.require(SHARE_OF_LIMIT, Minimum(0.9));
             t.require(CPU_PER_GB, OfFloor(2.0)).aim = Some(OfFloor(1.4));
             t.require(SHARE_OF_DISK, Minimum(0.55)).aim = Some(Minimum(0.9));
             t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(0.95));

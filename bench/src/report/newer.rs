@@ -24,9 +24,10 @@ pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options:
         let has_kafka = kinds.iter().any(|kind| kind.is_kafka());
         let lines = machine.lines.iter().filter(|(what, _)| has_kafka || *what != "Apache Kafka");
         let setup = Vec::from_iter(lines.map(|(what, value)| format!("{what}: {value}"))).join("; ");
-        let title = match options.disk_limit {
-            Some(rates) => format!("{} at {rates}", row.name),
-            None => format!("{} by itself", row.name),
+        let title = match (options.machine, options.disk_limit) {
+            (Some(machine), _) => format!("{} on the {} machine", row.name, machine.name),
+            (None, Some(rates)) => format!("{} at {rates}", row.name),
+            (None, None) => format!("{} by itself", row.name),
         };
         let body = format!(
             "{}. Measured {}.\n\n{}\n<details><summary>Binary, machine and options</summary>\n\n\

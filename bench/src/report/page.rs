@@ -23,16 +23,13 @@ const SUMMARY: &str = "## Summary\n\n";
 /// Replaces the page in the output directory if all rows have their first pass. Otherwise, it adds to the page,
 /// and replaces the summary if its rows are complete.
 pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Result<()> {
-    let (path, all) = (options.output.join("RESULTS.md"), Vec::from_iter(&rows::ALL));
+    let (path, all) = (options.output.join("RESULTS.md"), rows::of_full_run());
     let is_complete = missing(results, &all).is_empty();
     let text = match fs::read_to_string(&path) {
         Ok(page) if !is_complete => {
             let mut page = newer::add_rows(page, results, machine, options);
             let steps = runner::plan(&summary::main_rows(), &summary::COLUMNS, options.passes);
-            if options.disk_limit.is_none()
-                && !results.any_failed()
-                && steps.iter().all(|step| results.has(step))
-            {
+            if !options.is_limited() && !results.any_failed() && steps.iter().all(|step| results.has(step)) {
                 page = with_summary(&page, &summary_section(results, &options.output)?);
             }
             page
@@ -87,7 +84,7 @@ fn whole_page(
         setup = setup(results, machine, options),
         verdicts = summary::verdicts(results),
         ceilings = threads::ceilings(results),
-        tables = tables(results, all, false),
+        tables = tables(results, &Vec::from_iter(&rows::ALL), false),
     );
     if results.any_failed() {
         let failures = results.failures().replace(&*options.dir.to_string_lossy(), "DIR");

@@ -24,7 +24,7 @@ const MAIN: [(&str, &str, &str); 8] = [
     ("idle", "idle_resident_mib", "memory when idle"),
 ];
 /// The main figures of the other rows that measure Kafka. The page lists those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 35] = [
+const IF_LOST: [(&str, &str, &str); 37] = [
     ("sustained-wide", "mb_per_s", "produce, 16 KiB batches, 256 partitions"),
     ("sustained-large", "mb_per_s", "batches of 1 MB, sustained"),
     ("one-in-flight", "16k.p50_ms", "one request of 16 KiB at a time, p50"),
@@ -37,6 +37,8 @@ const IF_LOST: [(&str, &str, &str); 35] = [
     ("not-durable", "p50_ms", "one request without durability, p50"),
     ("steady", "p99_ms", "p99 at 5,000 batches of 1 KiB a second"),
     ("steady-wide", "p99_ms", "p99 at 3,000 batches of 16 KiB a second"),
+    ("light-wide", "p99_ms", "p99 at 500 batches of 1 KiB a second"),
+    ("medium-wide", "p99_ms", "p99 at 1,000 batches of 16 KiB a second"),
     ("delivery", "delivered_p50_ms", "from producer to consumer, p50"),
     ("cold-fetch", "mb_per_s", "fetches from the disk"),
     ("catch-up", "busy.p99_ms", "p99 while a consumer catches up"),

@@ -176,7 +176,8 @@ fn compare<T>(
     Ok(())
 }
 
-fn await_that(context: &Context, what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
+/// Polls until `is_so` returns true.
+pub fn await_that(context: &Context, what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
     while !is_so()? {
         if Instant::now() > deadline {

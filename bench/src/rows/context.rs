@@ -22,6 +22,7 @@ use ottla_bench_harness::{
 };
 
 use crate::{
+    cgroup::Cgroups,
     client::{Topic, create_topic, delete_topic},
     floor,
     options::Options,
@@ -55,6 +56,8 @@ pub struct Context {
     pub sleeper: Sleeper,
     /// The topics to delete after the current row.
     pub leftovers: Mutex<Vec<(SocketAddr, String)>>,
+    /// The limits. They must be dropped after `shared`.
+    pub cgroups: Option<Cgroups>,
 }
 
 impl Context {
@@ -77,7 +80,7 @@ impl Context {
         match kind {
             Kind::Kafka => {
                 let kafka = self.older_kafka.as_ref().expect("installed");
-                Prepared::kafka(kafka, &self.options.dir, None)?.start()
+                self.confine(Prepared::kafka(kafka, &self.options.dir, None)?)?.start()
             }
             _ => self.start(kind),
         }
@@ -88,7 +91,8 @@ impl Context {
         let mut broker = match self.shared {
             Some(_) => self.start(kind)?,
             None => {
-                Prepared::with_keystore(&self.installed, kind, &self.options.dir, Some(tls::keystore()?))?
+                let keystore = Some(tls::keystore()?);
+                self.confine(Prepared::with_keystore(&self.installed, kind, &self.options.dir, keystore)?)?
                     .start()?
             }
         };
@@ -99,14 +103,22 @@ impl Context {
     /// A new broker with an empty data directory, which has not started yet.
     pub fn prepare(&self, kind: Kind) -> Result<Prepared> {
         let Some(mode) = self.floor.filter(|_| kind == Kind::Floor) else {
-            return Prepared::new(&self.installed, kind, &self.options.dir);
+            return self.confine(Prepared::new(&self.installed, kind, &self.options.dir)?);
         };
-        Prepared::with(kind, &self.options.dir, None, |dir, addr, _| {
+        self.confine(Prepared::with(kind, &self.options.dir, None, |dir, addr, _| {
             // This name stays valid if a build replaces the program.
             let mut command = Command::new("/proc/self/exe");
             command.args([floor::FLAG, mode.name(), &addr.to_string()]).arg(dir);
             Ok(command)
-        })
+        })?)
+    }
+
+    /// Puts a broker under the limits of `--machine`.
+    pub fn confine(&self, prepared: Prepared) -> Result<Prepared> {
+        match self.cgroups.as_ref().filter(|_| self.options.machine.is_some()) {
+            Some(cgroups) => Ok(prepared.in_cgroups(cgroups.member_lists()?)),
+            None => Ok(prepared),
+        }
     }
 
     /// Runs `work` with a broker that has already created a topic.

@@ -32,6 +32,8 @@ pub struct Filled {
     /// The topic.
     pub topic: Topic,
     batch: Batch,
+    /// The number of connections that write.
+    connections: usize,
     /// The number of records in each partition.
     pub end_offset: i64,
 }
@@ -50,22 +52,22 @@ impl Filled {
         let topic = Topic { retention_bytes: None, ..Topic::on(broker, name, partitions) };
         create_topic(context, broker, &topic)?;
         let end_offset = (bytes / BATCH as u64 / partitions as u64) as i64 * i64::from(batch.records);
-        Ok(Filled { topic, batch, end_offset })
+        Ok(Filled { topic, batch, connections: partitions.min(16) as usize, end_offset })
+    }
+
+    /// The same for batches of 1 KiB in 200 partitions. Each has a connection, so that they can saturate a disk.
+    pub fn of_small_batches(context: &Context, broker: &mut Broker, bytes: u64) -> Result<Filled> {
+        let topic = Filled::create(context, broker, "small", 200, bytes)?.topic;
+        let batch = Batch::filled(1024, 100, context.now_ms());
+        let end_offset = (bytes / 1024 / topic.partitions as u64) as i64 * i64::from(batch.records);
+        Ok(Filled { connections: topic.partitions as usize, topic, batch, end_offset })
     }
 
     /// Writes the batches as fast as the broker allows, and returns their length.
     pub fn write(&self, context: &Context, broker: &Broker) -> Result<u64> {
-        let Filled { topic, batch, end_offset } = self;
-        let (connections, requests) =
-            (topic.partitions.min(16) as usize, *end_offset as u64 / batch.records as u64);
-        produce::send_to_each(
-            context,
-            broker,
-            topic,
-            frames::produce(&topic.name, batch),
-            connections,
-            requests,
-        )
+        let template = frames::produce(&self.topic.name, &self.batch);
+        let requests = self.end_offset as u64 / self.batch.records as u64;
+        produce::send_to_each(context, broker, &self.topic, template, self.connections, requests)
     }
 }
 
@@ -251,8 +253,13 @@ pub fn read_once(context: &Context, broker: &Broker, filled: &Filled) -> Result<
 }
 
 /// The same with one fetch from each partition in turn, as a consumer of many partitions does.
-pub fn read_in_turn(context: &Context, broker: &Broker, filled: &Filled) -> Result<(Outcome, Used)> {
-    fetch(context, broker, Reads::new(filled, 1, Order::InTurn, context.options.verify), Until::Done)
+pub fn read_in_turn(
+    context: &Context,
+    broker: &Broker,
+    filled: &Filled,
+    until: Until,
+) -> Result<(Outcome, Used)> {
+    fetch(context, broker, Reads::new(filled, 1, Order::InTurn, context.options.verify), until)
 }
 
 fn endless(context: &Context, filled: &Filled, connections: i32) -> Reads {
@@ -301,7 +308,8 @@ mod tests {
 
     fn reads(order: Order) -> Reads {
         let topic = Topic::new("t", PARTITIONS);
-        Reads::new(&Filled { topic, batch: Batch::equal(10, 100, 0), end_offset: 20 }, 2, order, false)
+        let filled = Filled { topic, batch: Batch::equal(10, 100, 0), connections: 1, end_offset: 20 };
+        Reads::new(&filled, 2, order, false)
     }
 
     fn walk(mut reads: Reads, requests: u64) -> Vec<(i32, i64)> {

@@ -8,7 +8,7 @@ use crate::{
     client::{Topic, create_topic},
     rows::{
         Context, Figures,
-        paced::{self, Load, Phase, SMALL, WIDE},
+        paced::{self, LIGHT, Load, Phase, SMALL, WIDE},
     },
 };
 
@@ -27,7 +27,7 @@ pub fn steady_wide(context: &Context, kind: Kind) -> Result<Figures> {
 
 /// The row `light-wide`.
 pub fn light_wide(context: &Context, kind: Kind) -> Result<Figures> {
-    one(context, kind, Load { rate: 500, partitions: WIDE.partitions, ..SMALL })
+    one(context, kind, LIGHT)
 }
 
 /// The row `medium-wide`.

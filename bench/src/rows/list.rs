@@ -2,13 +2,15 @@
 
 use ottla_bench_harness::{broker::Kind, failure::Result};
 
-use self::Trait::{Disk, Floor, Flush, Java, KafkaOnce, NoBaseline, OldKafka, OnlyOttla, Shared, Starts};
+use self::Trait::{
+    Disk, Floor, Flush, Java, KafkaOnce, NoBaseline, OldKafka, OnlyOttla, Rented, Shared, Starts,
+};
 use crate::{
     floor::Mode::{self, Append, Ring, Spaced},
     rows::{
         Context, Figures, background, commit, compaction, encrypted, fetch, followed, groups, growth, java,
-        latency, old_clients, ordered, partitions, produce, queue, rebalance, schedule, start, transactions,
-        unsorted, wake,
+        latency, old_clients, ordered, partitions, produce, queue, rebalance, rented, schedule, start,
+        transactions, unsorted, wake,
     },
 };
 
@@ -49,11 +51,13 @@ pub enum Trait {
     OldKafka,
     /// It runs Java's client.
     Java,
+    /// It is meant for `--machine`, and is no part of a full run.
+    Rented,
 }
 
 /// All rows, in the order of the results.
 #[rustfmt::skip]
-pub static ALL: [Row; 46] = [
+pub static ALL: [Row; 52] = [
     row("sustained", None, produce::sustained, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
     row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk, Floor(Append)],
@@ -146,6 +150,18 @@ pub static ALL: [Row; 46] = [
         "10,000 and 100,000 partitions"),
     row("growth", Some('s'), growth::run, &[Starts, OnlyOttla],
         "Ten times the topics, groups, connections and bytes in a record"),
+    row("light-sorting", None, rented::light_sorting, &[Starts, OnlyOttla, Rented],
+        "The load of `light-wide`, until the broker has sorted the records of a burst"),
+    row("light-neighbour", None, rented::light_neighbour, &[Starts, OnlyOttla, Rented],
+        "The load of `light-wide`, while another program writes 1 GB to the same file system"),
+    row("after-burst", None, rented::after_burst, &[Starts, OnlyOttla, Rented],
+        "A consumer after a burst of batches of 1 KiB to 200 partitions"),
+    row("import", None, rented::import, &[Starts, OnlyOttla, Rented],
+        "Ten batches a second, while an import to another topic takes the free space below 1 GiB"),
+    row("time-search", None, rented::time_search, &[Starts, OnlyOttla, Rented],
+        "A search by time in 12 partitions of 365 segments, after a restart with an empty page cache"),
+    row("commit-bytes", None, rented::commit_bytes, &[Starts, OnlyOttla, Rented],
+        "Twenty commits of one offset a second, on ext4 with a journal"),
 ];
 
 /// The rows of `--quick`, in two sets whose names `--rows` accepts.
@@ -160,6 +176,11 @@ pub const QUICK: [(&str, &str); 2] = [
         "sustained,sustained-wide,sustained-widest,sustained-expiring,sustained-large,cold-fetch,cold-unsorted",
     ),
 ];
+
+/// The rows that run by default.
+pub fn of_full_run() -> Vec<&'static Row> {
+    ALL.iter().filter(|row| !row.has(Rented)).collect()
+}
 
 /// The row with this name or letter.
 pub fn find(name: &str) -> Option<&'static Row> {

@@ -24,11 +24,13 @@ mod partitions;
 pub mod produce;
 mod queue;
 mod rebalance;
+mod rented;
 mod schedule;
 mod sorting;
 mod start;
 mod transactions;
 mod unsorted;
+mod volume;
 mod wake;
 
 use ottla_bench_harness::{
@@ -39,7 +41,7 @@ use ottla_bench_harness::{
 pub use self::{
     context::Context,
     figures::{Figures, Reading, THREAD, Used},
-    list::{ALL, QUICK, Row, Trait, find},
+    list::{ALL, QUICK, Row, Trait, find, of_full_run},
 };
 use crate::{
     client::{Topic, create_topic},

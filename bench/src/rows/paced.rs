@@ -30,6 +30,8 @@ pub const SMALL: Load =
     Load { rate: 5000, batch_bytes: 1 << 10, partitions: 16, backlog_max: Duration::from_secs(20) };
 /// The load of `steady-wide`.
 pub const WIDE: Load = Load { rate: 3000, batch_bytes: 16 << 10, partitions: 256, ..SMALL };
+/// The load of `light-wide`.
+pub const LIGHT: Load = Load { rate: 500, partitions: WIDE.partitions, ..SMALL };
 const CONNECTIONS: usize = 16;
 /// The default of Java's `max.in.flight.requests.per.connection`.
 const IN_FLIGHT: u8 = 5;

@@ -7,12 +7,15 @@ use ottla_bench_harness::{
     failure::Result,
 };
 
-use crate::rows::{
-    Context, Figures,
-    fetch::{self, Filled},
-    mib,
-    paced::WIDE,
-    sorting, start,
+use crate::{
+    generator::Until,
+    rows::{
+        Context, Figures,
+        fetch::{self, Filled},
+        mib,
+        paced::WIDE,
+        sorting, start,
+    },
 };
 
 /// The row `cold-unsorted`.
@@ -34,7 +37,7 @@ pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
             }
             for _ in 0..context.options.rounds {
                 fetch::evict(context, broker)?;
-                let (outcome, used) = fetch::read_in_turn(context, broker, &filled)?;
+                let (outcome, used) = fetch::read_in_turn(context, broker, &filled, Until::Done)?;
                 figures.set_round(prefix, &outcome, &used);
             }
         }
