@@ -10,6 +10,8 @@
 //!
 //! There is no I/O here. Nothing from a file is trusted before its check.
 
+use std::borrow::Borrow;
+
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::BLOCK;
 use thiserror::Error;
@@ -210,7 +212,7 @@ impl RecordHeader {
     }
 
     /// Encodes the header and the directory into the start of `out`, and fills the rest with zeros.
-    pub fn encode<'a>(&self, salt: u64, entries: impl Iterator<Item = &'a Entry>, out: &mut [u8]) {
+    pub fn encode(&self, salt: u64, entries: impl Iterator<Item = impl Borrow<Entry>>, out: &mut [u8]) {
         let end = Self::unpadded_len(self.entries as usize);
         out[..8].copy_from_slice(&RECORD_MAGIC);
         out[12..16].copy_from_slice(&self.len.to_le_bytes());
@@ -219,7 +221,7 @@ impl RecordHeader {
         out[32..36].copy_from_slice(&self.entries.to_le_bytes());
         out[36..RECORD_FIXED].fill(0);
         for (slot, entry) in out[RECORD_FIXED..end].chunks_exact_mut(ENTRY_LEN).zip(entries) {
-            encode_entry(entry, slot);
+            encode_entry(entry.borrow(), slot);
         }
         out[end..].fill(0);
         let crc = seeded_crc(salt, &out[12..end]);

@@ -1,6 +1,6 @@
 //! One commit: its batches with their offsets, its record for the WAL, and its answers. There is no I/O here.
 
-use std::{io::IoSlice, mem, sync::Arc};
+use std::{collections::VecDeque, io::IoSlice, mem, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, batch::HEADER_SIZE};
@@ -54,16 +54,19 @@ pub(super) struct Commit {
 }
 
 impl Commit {
-    /// Assigns the offsets. If there is nothing to write, this answers all requests and returns `None`.
+    /// Takes the first `count` chunks of the backlog, and assigns their offsets.
+    /// If there is nothing to write, this answers all requests and returns `None`.
     pub(super) fn new(
         sequencer: &mut Sequencer,
         now: TimestampMs,
         append_queues: Arc<[Arc<AppendQueue>]>,
-        mut chunks: Vec<Chunk>,
+        backlog: &mut VecDeque<Chunk>,
+        count: usize,
         mut log_starts: Vec<NewLogStart>,
     ) -> Option<Self> {
         let mut deliveries = deliveries_for(&append_queues);
-        let placements = place(sequencer, now, &mut chunks, &mut deliveries);
+        let placements = place(sequencer, now, &mut backlog.make_contiguous()[..count], &mut deliveries);
+        let chunks = backlog.drain(..count).map(|chunk| (chunk.piece.freeze(), chunk.bypassed)).collect();
         // The row of a deleted log is removed when no WAL file up to the one active at its deletion is left.
         // So later files must not refer to the log.
         for new in log_starts.extract_if(.., |new| new.log.is_deleted()) {
@@ -73,7 +76,6 @@ impl Commit {
             deliver(&append_queues, deliveries);
             return None;
         }
-        let chunks = chunks.into_iter().map(|chunk| (chunk.piece.freeze(), chunk.bypassed)).collect();
         Some(Self { append_queues, deliveries, chunks, placements, log_starts })
     }
 
@@ -111,25 +113,25 @@ impl Commit {
             chunk_starts.push(len);
             len += bytes.len();
         }
-        let (mut entries, mut packed_end) = (Vec::with_capacity(count), directory_end);
+        let mut packed_end = directory_end;
         for placement in &mut self.placements {
-            let stored = &self.chunks[placement.chunk].0[placement.append.at..][..placement.stored_len()];
             if is_packed {
+                let stored = placement.stored(&self.chunks[placement.chunk].0);
                 placement.position = packed_end as u32;
                 head[packed_end..][..stored.len()].copy_from_slice(stored);
                 packed_end += stored.len();
             } else {
                 placement.position = (chunk_starts[placement.chunk] + placement.append.at) as u32;
             }
-            entries.push(Entry::Append(placement.entry(stored)));
         }
-        entries.extend(
+        let appends = self.placements.iter().map(|it| Entry::Append(it.entry(&self.chunks[it.chunk].0)));
+        let entries = appends.chain(
             self.log_starts.iter().map(|new| Entry::LogStart { log: new.log.id(), offset: new.offset }),
         );
 
         let len = u32::try_from(len).expect("a batch is shorter than 2 GiB");
         let header = RecordHeader { lsn, file_sequence: file.sequence, len, entries: count as u32 };
-        header.encode(file.salt, entries.iter(), &mut head[..directory_end]);
+        header.encode(file.salt, entries, &mut head[..directory_end]);
         [IoSlice::new(head)].into_iter().chain(chunks.iter().map(|(bytes, _)| IoSlice::new(bytes))).collect()
     }
 
@@ -225,7 +227,12 @@ impl Placement {
         if self.bypassed.is_some() { HEADER_SIZE } else { self.append.header.length }
     }
 
-    fn entry(&self, stored: &[u8]) -> AppendEntry {
+    fn stored<'a>(&self, chunk: &'a [u8]) -> &'a [u8] {
+        &chunk[self.append.at..][..self.stored_len()]
+    }
+
+    fn entry(&self, chunk: &[u8]) -> AppendEntry {
+        let stored = self.stored(chunk);
         let header = &self.append.header;
         AppendEntry {
             log: self.append.log.id(),

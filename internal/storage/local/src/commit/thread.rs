@@ -83,13 +83,13 @@ fn commit(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Resu
             return Ok(());
         }
     };
-    let (chunks, log_starts) = (Vec::from_iter(writer.backlog.drain(..count)), mem::take(log_starts));
-    let runs = chunks.iter().filter(|chunk| chunk.is_headers()).map(|run| &run.appends[0]);
+    let log_starts = mem::take(log_starts);
+    let runs = writer.backlog.range(..count).filter(|chunk| chunk.is_headers()).map(|run| &run.appends[0]);
     let runs = Vec::from_iter(runs.map(|append| (append.log.clone(), append.header.base_offset)));
     if has_space {
-        writer.commit(chunks, log_starts)?;
+        writer.commit(count, log_starts)?;
     } else {
-        writer.refuse_for_space(chunks, log_starts);
+        writer.refuse_for_space(count, log_starts);
     }
     for (log, base) in runs {
         writer.bypass.end_run(&log, log.bounds().high_watermark > base, &mut writer.backlog);

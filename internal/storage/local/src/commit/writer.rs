@@ -120,10 +120,12 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Orders these changes, writes their record, which must fit, and answers them. After `Err`, the store must stop.
-    pub(super) fn commit(&mut self, chunks: Vec<Chunk>, log_starts: Vec<NewLogStart>) -> io::Result<()> {
+    /// Orders these log starts and the first `count` chunks of the backlog, writes their record, which must fit, and answers them.
+    /// After `Err`, the store must stop.
+    pub(super) fn commit(&mut self, count: usize, log_starts: Vec<NewLogStart>) -> io::Result<()> {
         let (now, append_queues) = (self.time.wall(), self.inbox.append_queues());
-        let Some(mut commit) = Commit::new(&mut self.sequencer, now, append_queues, chunks, log_starts)
+        let Some(mut commit) =
+            Commit::new(&mut self.sequencer, now, append_queues, &mut self.backlog, count, log_starts)
         else {
             return Ok(());
         };
@@ -166,8 +168,9 @@ impl WalWriter {
         self.count_producers();
     }
 
-    /// Answers these changes because the disk has no space for another file.
-    pub(super) fn refuse_for_space(&self, chunks: Vec<Chunk>, log_starts: Vec<NewLogStart>) {
+    /// Refuses the changes of a [`commit`](Self::commit), because the disk has no space for another file.
+    pub(super) fn refuse_for_space(&mut self, count: usize, log_starts: Vec<NewLogStart>) {
+        let chunks = Vec::from_iter(self.backlog.drain(..count));
         chunks.iter().flat_map(|it| &it.appends).for_each(|it| self.note_refused(it.log.id(), &it.header));
         log_starts.into_iter().for_each(|new| drop(new.done.send(Err(AppendError::DiskFull))));
         refuse(&self.inbox.append_queues(), chunks, &AppendError::DiskFull);
