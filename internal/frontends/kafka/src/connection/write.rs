@@ -91,19 +91,16 @@ impl<'a> Answers<'a> {
                 self.stream.finish().await;
                 return Ok(());
             };
-            let answered = poll_fn(|context| match next.answer.as_mut().poll(context) {
-                Poll::Ready(answer) => Poll::Ready(Some(answer)),
-                Poll::Pending => Poll::Ready(None),
-            });
-            let answer = match answered.await {
-                Some(answer) => answer,
-                None => {
-                    // This response is not ready: write those that are.
-                    if !self.ready.is_empty() {
-                        self.flush().await?;
-                    }
-                    next.answer.as_mut().await
-                }
+            let answer = if self.ready.is_empty() {
+                next.answer.as_mut().await
+            } else if let Poll::Ready(answer) =
+                poll_fn(|context| Poll::Ready(next.answer.as_mut().poll(context))).await
+            {
+                answer
+            } else {
+                // This response is not ready: write those that are.
+                self.flush().await?;
+                next.answer.as_mut().await
             };
             let frame = answer.map_err(|error| {
                 Ended::misbehaved("a response", format!("a response cannot be encoded: {error}"))
