@@ -4,7 +4,8 @@
 //! All requests would then wait for many milliseconds.
 //!
 //! A pause ends early when as many batches wait as were unanswered at the end of the last commit. Clients that wait for their
-//! answers reach that number as soon as each has sent its next request, so they never wait for the timer.
+//! answers reach that number as soon as each has sent its next request. They wait for the timer only if they send fewer batches
+//! than before. For example, sarama holds a record back while its partition has a batch in flight.
 
 use std::time::Duration;
 
@@ -115,6 +116,24 @@ mod tests {
     fn a_lone_client_never_waits_whatever_its_number_of_partitions() {
         let arrivals = (0..500).flat_map(|request| vec![request * 200; 5 - request as usize % 5]);
         assert_eq!(simulate(arrivals.collect(), None), (500, 1500, 0));
+    }
+
+    #[test]
+    fn a_client_that_pipelines_fewer_batches_than_before_waits_only_once() {
+        let mut spacing = Spacing::default();
+        let requests = |count| {
+            let mut all = Arrivals::default();
+            (all.groups, all.batches) = (count, count);
+            all
+        };
+        let mut pause_after = |count, began| {
+            spacing.taken(requests(count));
+            spacing.written(began, requests(0));
+            spacing.pause(began + Duration::from_micros(WRITE_US)).unwrap()
+        };
+        let first = pause_after(5, Duration::ZERO);
+        assert!(!requests(4).end_pause(first.batches) && first.time_max < INTERVAL);
+        assert!(requests(4).end_pause(pause_after(4, INTERVAL).batches));
     }
 
     #[test]
