@@ -136,7 +136,10 @@ pub fn time_search(context: &Context, kind: Kind) -> Result<Figures> {
             let template = frames::produce(&topic.name, &Batch::single(4096, first_ms + day * DAY_MS));
             produce::send_to_each(context, broker, &topic, template, 12, RECORDS_PER_DAY as u64)?;
         }
+        // The records of a quiet log stay in the write-ahead log, so the last day gets more until they have left it.
+        let filler = frames::produce(&topic.name, &Batch::single(300_000, first_ms + (DAYS - 1) * DAY_MS));
         await_that(context, "each day has a segment", || {
+            produce::send_to_each(context, broker, &topic, filler.clone(), 12, 1)?;
             context.pause(sorting::POLL)?;
             let files = disk::files(&broker.data()).doing("list the segments")?;
             let segments = files.iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
