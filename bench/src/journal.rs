@@ -11,7 +11,6 @@ use std::{
 };
 
 use ottla_bench_harness::{
-    broker::Kind,
     failure::{Doing, Result},
     machine::Machine,
 };
@@ -91,7 +90,7 @@ impl Journal {
 
     /// Writes a run. Fails if the binary has been replaced.
     pub fn record(&mut self, step: &Step, unix_ms: i64, run: &Run) -> Result<()> {
-        if let Some(binary) = self.binary.as_ref().filter(|_| step.kind == Kind::Ottla)
+        if let Some(binary) = self.binary.as_ref().filter(|_| step.kind.is_ottla())
             && hash_of_file(&binary.path)? != binary.sha256
         {
             return Err(
@@ -148,6 +147,8 @@ fn hash(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ottla_bench_harness::broker::Kind;
+
     use super::*;
     use crate::options;
 

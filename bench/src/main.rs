@@ -181,8 +181,12 @@ fn install(options: &Options, chosen: &[&Row]) -> Result<(Installed, Option<Kafk
     let starts_kafka = |row: &Row| options.kinds.iter().any(|&kind| kind.is_kafka() && row.measures(kind));
     let new = chosen.iter().any(|row| row.has(Trait::Java) || starts_kafka(row) && !row.has(Trait::OldKafka));
     let old = chosen.iter().any(|row| starts_kafka(row) && row.has(Trait::OldKafka));
+    if chosen.iter().any(|row| row.has(Trait::Go)) {
+        rows::libraries::install(home, options.kinds.iter().any(|kind| kind.is_nats()))?;
+    }
     // Kept runs belong to a binary, even if this call does not start it.
-    let ottla = options.kinds.contains(&Kind::Ottla) || options.resume;
+    let ottla =
+        options.kinds.iter().any(|kind| matches!(kind, Kind::Ottla | Kind::OttlaOs)) || options.resume;
     let install = |binary| Ottla::install(binary, options.memory.as_deref(), &options.ottla_settings, home);
     let installed = Installed {
         kafka: new.then(|| Kafka::install(settings, home)).transpose()?,

@@ -18,7 +18,7 @@ ottla-bench: compares Ottla with Apache Kafka, and with the floor: a server that
 
   --rows NAME,…       only these rows (default: all); latencies and throughputs name the two halves of --quick
   --list              print the names of the rows
-  --only NAME,…       start only these brokers: ottla, floor, kafka, kafka-flush
+  --only NAME,…       start only these brokers: ottla, ottla-os, floor, kafka, kafka-flush, nats, nats-sync
   --baseline PATH     also measure this binary of Ottla, such as an older one
   --broker NAME=HOST:PORT,PID
                       measure a broker that runs on this machine, and start only those of --only; may be repeated
@@ -129,7 +129,8 @@ pub struct Running {
 }
 
 /// The brokers that the benchmark starts by default.
-pub const STARTED: [Kind; 4] = [Kind::Kafka, Kind::KafkaFlush, Kind::Floor, Kind::Ottla];
+pub const STARTED: [Kind; 7] =
+    [Kind::Kafka, Kind::KafkaFlush, Kind::Nats, Kind::NatsSync, Kind::Floor, Kind::OttlaOs, Kind::Ottla];
 
 /// The command that the user gave.
 #[derive(Debug, PartialEq)]
@@ -237,7 +238,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
     options.passes = passes.unwrap_or(if options.write_results || quick { 3 } else { 1 });
     let is_started = |kind: &Kind| match &only {
         Some(only) => only.contains(kind),
-        None => options.running.is_empty() && !(quick && kind.is_kafka()),
+        None => options.running.is_empty() && (!quick || matches!(kind, Kind::Floor | Kind::Ottla)),
     };
     let running = options.running.iter().map(|running| running.kind);
     let baseline = options.baseline.as_ref().map(|_| Kind::Baseline);
@@ -363,7 +364,7 @@ fn row_names(list: &str) -> Result<Vec<&'static str>, String> {
 
 fn kind(name: &str) -> Result<Kind, String> {
     let found = STARTED.into_iter().find(|kind| kind.name() == name);
-    found.ok_or_else(|| format!("--only {name}: it must be ottla, floor, kafka or kafka-flush"))
+    found.ok_or_else(|| format!("--only {name}: it must be one of {}", STARTED.map(Kind::name).join(", ")))
 }
 
 fn running(text: &str, others: &[Running]) -> Result<Running, String> {
@@ -472,7 +473,7 @@ mod tests {
 
     #[test]
     fn errors_for_invalid_options_name_the_valid_values() {
-        assert!(check("--only both").unwrap_err().contains("ottla, floor, kafka or kafka-flush"));
+        assert!(check("--only both").unwrap_err().contains("one of kafka, kafka-flush, nats"));
         assert!(check("--seconds").unwrap_err().contains("needs a value"));
         assert!(check("--fast").unwrap_err().contains("--help"));
         assert!(check("--kafka-set x").unwrap_err().contains("name=value"));

@@ -80,6 +80,9 @@ pub fn measure(
 pub fn plan(chosen: &[&'static Row], kinds: &[Kind], passes: u32) -> Vec<Step> {
     let mut rows = chosen.to_vec();
     rows.sort_by_key(|row| !row.has(Trait::Shared));
+    // A broker without a row must not take a turn to be first.
+    let kinds =
+        Vec::from_iter(kinds.iter().copied().filter(|&kind| rows.iter().any(|row| row.measures(kind))));
     let mut steps = Vec::new();
     for pass in 0..passes {
         for &kind in kinds.iter().cycle().skip(pass as usize).take(kinds.len()) {

@@ -35,6 +35,12 @@ pub enum Kind {
     KafkaFlush,
     /// Ottla.
     Ottla,
+    /// Ottla with `durability=os`, which acknowledges from the page cache as Apache Kafka does.
+    OttlaOs,
+    /// NATS JetStream.
+    Nats,
+    /// NATS JetStream with `sync_interval: always`, which syncs a message before it acknowledges it.
+    NatsSync,
     /// Another binary of Ottla, to compare with.
     Baseline,
     /// A server that only makes requests durable.
@@ -50,6 +56,9 @@ impl Kind {
             Kind::Kafka => "kafka",
             Kind::KafkaFlush => "kafka-flush",
             Kind::Ottla => "ottla",
+            Kind::OttlaOs => "ottla-os",
+            Kind::Nats => "nats",
+            Kind::NatsSync => "nats-sync",
             Kind::Baseline => "baseline",
             Kind::Floor => "floor",
             Kind::Running(name) => name,
@@ -58,7 +67,12 @@ impl Kind {
 
     /// Whether this is an Ottla that the benchmark starts.
     pub fn is_ottla(self) -> bool {
-        matches!(self, Kind::Ottla | Kind::Baseline)
+        matches!(self, Kind::Ottla | Kind::OttlaOs | Kind::Baseline)
+    }
+
+    /// Whether this is NATS JetStream, which has another protocol.
+    pub fn is_nats(self) -> bool {
+        matches!(self, Kind::Nats | Kind::NatsSync)
     }
 
     /// Whether this is an Apache Kafka that the benchmark starts.
@@ -135,12 +149,18 @@ impl Prepared {
                 })?;
                 Ok(prepared.with_args(&["--override", "log.flush.interval.messages=1"]))
             }
-            Kind::Floor | Kind::Running(_) => Err(format!("{} is not installed", kind.name()).into()),
-            Kind::Ottla | Kind::Baseline => {
-                let ottla = if kind == Kind::Ottla { &installed.ottla } else { &installed.baseline };
+            Kind::Floor | Kind::Nats | Kind::NatsSync | Kind::Running(_) => {
+                Err(format!("{} is not installed", kind.name()).into())
+            }
+            Kind::Ottla | Kind::OttlaOs | Kind::Baseline => {
+                let ottla = if kind == Kind::Baseline { &installed.baseline } else { &installed.ottla };
                 let ottla = ottla.as_ref().expect("installed");
                 let prepared = Prepared::with(kind, parent, keystore, |dir, addr, tls| {
-                    Ok(ottla.prepare(dir, addr, tls))
+                    let mut command = ottla.prepare(dir, addr, tls);
+                    if kind == Kind::OttlaOs {
+                        command.args(["--set", "durability=os"]);
+                    }
+                    Ok(command)
                 })?;
                 // The default port may belong to another broker.
                 let http = free_port()?;

@@ -140,6 +140,7 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
                 ("client cores", "client_cores", ""),
             ]);
         }
+        "sarama" | "franz-go" | "librdkafka" => library(&mut t, row),
         "hot-fetch" => {
             t.case("1 connection", "1.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
             t.case("4 connections", "4.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
@@ -350,6 +351,25 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool, has_baseline: bool) {
 
 fn small(t: &mut Lines) {
     t.show(&[REQUESTS, P50, P99, P999, CPU_PER_REQUEST, GENERATOR, PER_FLUSH]);
+}
+
+fn library(t: &mut Lines, row: &str) {
+    let records = ("records", "records_per_s", "/s");
+    let cpu = ("broker CPU per record", "broker_cpu_us_per_record", "us");
+    if row == "sarama" {
+        for (what, prefix, times) in
+            [("1 caller", "sync:1.", 0.8), ("8 callers", "sync:8.", 1.3), ("64 callers", "sync:64.", 1.0)]
+        {
+            t.case(what, prefix).show(&[records, cpu]).require(records, AtLeast(times));
+        }
+    }
+    t.case("asynchronous", "async.").show(&[records, cpu, ("client cores", "client_cores", "")]);
+    t.line(records).required = (row != "librdkafka").then_some(AtLeast(1.0));
+    for (rate, times) in [(500, 1.11), (5000, 0.59)] {
+        t.case(&format!("delivery at {} /s", digits(rate.into())), &format!("delivery:{rate}."));
+        // The other libraries wait for more records by default, which takes most of the time.
+        t.show(&[records, P50, P99]).line(P50).required = (row == "sarama").then_some(AtMost(times));
+    }
 }
 
 fn background(t: &mut Lines, done: &str) {

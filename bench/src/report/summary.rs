@@ -24,12 +24,17 @@ const MAIN: [(&str, &str, &str); 8] = [
     ("idle", "idle_resident_mib", "memory when idle"),
 ];
 /// The main figures of the other rows that measure Kafka. The page lists those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 37] = [
+const IF_LOST: [(&str, &str, &str); 42] = [
     ("sustained-wide", "mb_per_s", "produce, 16 KiB batches, 256 partitions"),
     ("sustained-large", "mb_per_s", "batches of 1 MB, sustained"),
     ("one-in-flight", "16k.p50_ms", "one request of 16 KiB at a time, p50"),
     ("java-producer", "mb_per_s", "Java's producer"),
     ("java-consumer", "mb_per_s", "Java's consumer"),
+    ("sarama", "sync:1.records_per_s", "sarama, one synchronous caller"),
+    ("sarama", "sync:64.records_per_s", "sarama, 64 synchronous callers"),
+    ("sarama", "async.records_per_s", "sarama, asynchronous"),
+    ("franz-go", "async.records_per_s", "franz-go, asynchronous"),
+    ("librdkafka", "async.records_per_s", "librdkafka, asynchronous"),
     ("hot-fetch", "4.mb_per_s", "fetches from memory"),
     ("burst", "mb_per_s", "batches of 16 KiB, in a burst"),
     ("burst-large", "mb_per_s", "batches of 1 MB, in a burst"),

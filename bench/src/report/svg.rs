@@ -17,7 +17,7 @@ pub fn colour(kind: Kind) -> &'static str {
         Kind::KafkaFlush => "#9a6fd8",
         Kind::Ottla => "#1a9e96",
         Kind::Floor => "#59a14f",
-        Kind::Baseline | Kind::Running(_) => "#4a8fe0",
+        _ => "#4a8fe0",
     }
 }
 

@@ -44,7 +44,8 @@ pub fn cell(results: &Results, row: &str, kind: Kind, line: &Line) -> String {
 /// The table of a row. It has no line without figures, and no empty column.
 pub fn table(results: &Results, row: &str) -> String {
     let kinds = results.kinds(row);
-    let others = Vec::from_iter(kinds.iter().copied().filter(|kind| *kind != Kind::Ottla));
+    let others =
+        Vec::from_iter(kinds.iter().copied().filter(|kind| !matches!(kind, Kind::Ottla | Kind::OttlaOs)));
     let mut headings = vec![String::new()];
     headings.extend(kinds.iter().map(|kind| label(*kind).to_owned()));
     headings.extend(others.iter().map(|kind| format!("Ottla / {}", label(*kind))));

@@ -230,7 +230,7 @@ impl Context {
     pub fn warm_ups(&self, broker: &Broker, new_code: bool) -> Vec<Duration> {
         let rounds = self.options.rounds - 1;
         let (rounds, time) = match broker.kind() {
-            Kind::Ottla | Kind::Baseline | Kind::Floor => (rounds, self.round() / 2),
+            kind if kind.is_ottla() || kind.is_nats() || kind == Kind::Floor => (rounds, self.round() / 2),
             _ if rounds > 0 && (new_code || self.shared.is_none()) => (rounds + JIT_ROUNDS, self.round()),
             _ => (rounds, self.round()),
         };

@@ -3,14 +3,14 @@
 use ottla_bench_harness::{broker::Kind, failure::Result};
 
 use self::Trait::{
-    Disk, Floor, Flush, Java, KafkaOnce, NoBaseline, OldKafka, OnlyOttla, Rented, Shared, Starts,
+    Disk, Floor, Flush, Go, Java, KafkaOnce, Nats, NoBaseline, OldKafka, OnlyOttla, Rented, Shared, Starts,
 };
 use crate::{
     floor::Mode::{self, Append, Ring, Spaced},
     rows::{
         Context, Figures, background, commit, compaction, encrypted, fetch, followed, groups, growth, java,
-        latency, old_clients, ordered, partitions, produce, queue, rebalance, rented, schedule, start,
-        transactions, unsorted, wake,
+        latency, libraries, old_clients, ordered, partitions, produce, queue, rebalance, rented, schedule,
+        start, transactions, unsorted, wake,
     },
 };
 
@@ -51,13 +51,17 @@ pub enum Trait {
     OldKafka,
     /// It runs Java's client.
     Java,
+    /// It runs the clients in `go/`, and also measures Ottla with `durability=os`.
+    Go,
+    /// It also measures NATS JetStream.
+    Nats,
     /// It is meant for `--machine`, and is no part of a full run.
     Rented,
 }
 
 /// All rows, in the order of the results.
 #[rustfmt::skip]
-pub static ALL: [Row; 52] = [
+pub static ALL: [Row; 55] = [
     row("sustained", None, produce::sustained, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
     row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk, Floor(Append)],
@@ -96,6 +100,12 @@ pub static ALL: [Row; 52] = [
         "Java's producer with its defaults: values of 1,000 B to 16 partitions"),
     row("java-consumer", None, java::consumer, &[Shared, Java],
         "Java's consumer with its defaults: values of 100 B from 4 partitions"),
+    row("sarama", None, libraries::sarama, &[Shared, Go, Nats],
+        "sarama with its defaults: values of 500 B to 6 partitions. NATS gets them from nats.go, in one stream"),
+    row("franz-go", None, libraries::franz_go, &[Shared, Go],
+        "franz-go with its defaults: values of 500 B to 6 partitions"),
+    row("librdkafka", None, libraries::librdkafka, &[Shared, Go],
+        "librdkafka with its defaults, called from Go: values of 500 B to 6 partitions"),
     row("hot-fetch", Some('f'), fetch::hot, &[Shared],
         "Fetches of 1 MiB from the page cache"),
     row("cold-fetch", Some('g'), fetch::cold, &[Shared, Starts],
@@ -202,6 +212,8 @@ impl Row {
     pub fn measures(&self, kind: Kind) -> bool {
         match kind {
             Kind::Ottla => true,
+            Kind::OttlaOs => self.has(Go),
+            Kind::Nats | Kind::NatsSync => self.has(Nats),
             Kind::Baseline => !self.has(NoBaseline),
             Kind::Floor => self.floor().is_some(),
             Kind::Kafka => !self.has(OnlyOttla),

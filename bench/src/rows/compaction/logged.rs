@@ -17,7 +17,7 @@ pub struct Round {
 pub fn round(kind: Kind, log: &str, topic: &str) -> Option<Round> {
     let (log, _incomplete_line) = log.rsplit_once('\n')?;
     match kind {
-        Kind::Ottla | Kind::Baseline => {
+        Kind::Ottla | Kind::OttlaOs | Kind::Baseline => {
             let line = log.lines().find(|line| line.contains(topic) && line.contains("bytes_before="))?;
             Some(Round {
                 bytes_before: number_after(line, "bytes_before=")?,
@@ -25,7 +25,7 @@ pub fn round(kind: Kind, log: &str, topic: &str) -> Option<Round> {
                 seconds: number_after(line, " ms=")? / 1e3,
             })
         }
-        Kind::Floor | Kind::Running(_) => None,
+        Kind::Floor | Kind::Nats | Kind::NatsSync | Kind::Running(_) => None,
         Kind::Kafka | Kind::KafkaFlush => {
             // Kafka's "MB" are MiB. Its rate has more digits than its time.
             let (_, text) = log.split_once(&format!("cleaned log {topic}-0 "))?;
