@@ -20,7 +20,7 @@ groups:
       - alert: OttlaWarning
         expr: >-
           ottla_condition_info{severity="warning",
-          code!~"certificate-expires|compaction-fails|disk-almost-full|group-memory|memory-waits",
+          code!~"certificate-expires|compaction-fails|disk-almost-full|group-memory|memory-waits|storage-behind",
           code!~"merging-behind|open-files|refused-connections|transaction-long"}
         for: 5m
         labels: { severity: warning }
@@ -142,7 +142,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A use of memory stays above 90 % of its limit.
-          description: Run `ottla debug memory`, and raise `memory.budget`.
+          description: Run `ottla debug memory`, and raise `memory.budget` to at most half of the host's memory.
       - alert: OttlaConnectionsRefused
         expr: increase(ottla_connections_refused_total[10m]) > 0
         labels: { severity: warning }
@@ -161,7 +161,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Clients have waited more than 5 s for memory.
-          description: The log names who held it. Fix slow clients or slow storage, or raise `memory.budget`.
+          description: Run `ottla doctor`. It tells whether the disk, slow clients or the budget is the cause.
       - alert: OttlaLoginsFail
         expr: increase(ottla_failed_logins_total[10m]) > 20
         labels: { severity: warning }

@@ -1,4 +1,4 @@
-//! Settings of glibc. With another C library, these functions do nothing. Call them before any thread starts.
+//! Settings of glibc. With another C library, these functions do nothing. Change the settings before any thread starts.
 
 /// Returns large buffers to the system when they are freed. By default, glibc keeps those of up to 32 MiB in its heap,
 /// which then grows far beyond the memory budget.
@@ -8,6 +8,15 @@ pub fn release_large_buffers() {
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
         libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+    }
+}
+
+/// Returns the free pages within the heaps to the system. Any thread may call this at any time.
+pub fn trim_heaps() {
+    // SAFETY: the call takes no pointers, and locks each heap.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::malloc_trim(0);
     }
 }
 

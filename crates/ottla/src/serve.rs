@@ -65,6 +65,7 @@ async fn run(
     let [terminate, interrupt] = signals.await.expect("a server that has started has registered the signals");
     let (mut terminate, mut interrupt) =
         (terminate.map_err(Error::System)?, interrupt.map_err(Error::System)?);
+    ottla_engine::headroom(server.broker().env()).trim_with(glibc::trim_heaps);
     log::report_dropped_lines(server.broker());
     start_output::print(server.description(), server.broker());
     when_ready();

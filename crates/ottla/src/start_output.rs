@@ -5,7 +5,7 @@ use std::{fs, sync::Arc};
 use ottla_cli::terminal::quoted;
 use ottla_engine::settings::Durability;
 use ottla_engine::{
-    Broker, Topic,
+    Broker, Topic, headroom,
     settings::{BROKER, Source},
 };
 use ottla_kafka::SaslMechanism;
@@ -93,9 +93,13 @@ pub fn print(server: &Description, broker: &Broker) {
         }
         Kept::Given => {}
     }
-    let (budget, peak) = (config.settings.memory_budget >> 20, config.memory_peak().div_ceil(1 << 20));
+    let budget = config.settings.memory_budget >> 20;
     let origin = config.budget_origin();
-    say!("  memory       {budget} MiB ({origin}); at most {peak} MiB in all, plus connections");
+    say!("  memory       {budget} MiB ({origin}); plan {} MiB for the whole process", 2 * budget);
+    if let Some(usage) = headroom(broker.env()).measure() {
+        let [reserve, limit] = [usage.reserve(), usage.limit].map(|bytes| bytes >> 20);
+        say!("               new work waits while less than {reserve} of the host's {limit} MiB are free");
+    }
     let topics = broker.topics().all().count();
     say!("  topics       {topics}");
     if let Kept::OnDisk { replayed: replayed @ 1.., .. } = kept {

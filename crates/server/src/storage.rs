@@ -14,6 +14,8 @@ use crate::{Error, Secured, bucket, cluster, config::Config};
 /// The maximum number of segment files to keep open, even if the system allows more.
 const OPEN_FILES_MAX: usize = 16_384;
 const OPEN_FILES_MIN: usize = 4;
+/// One segment file stays open for this much spare memory. It pins about 3 KiB of inodes, which the kernel calls reclaimable.
+const SPARE_BYTES_PER_FILE: usize = 24 << 10;
 /// File descriptors for the write-ahead log, checkpoints, compaction, the database and listeners.
 pub(crate) const OTHER_FILES: usize = 64;
 /// File descriptors for the connections to the bucket and the database.
@@ -124,6 +126,7 @@ impl Wanted {
 
 /// The options of the store for this memory budget and this limit of open files.
 fn options(config: &Config, files: usize) -> Options {
+    let open_files = segment_files(files).min(config.page_cache_bytes() / SPARE_BYTES_PER_FILE);
     let settings = &config.settings;
     let plan = settings.memory;
     Options {
@@ -138,7 +141,7 @@ fn options(config: &Config, files: usize) -> Options {
         retention_disk_percent: settings.retention_disk_percent,
         scrub_interval: settings.scrub_interval,
         producer_expiration: settings.producer_id_expiration,
-        max_open_files: NonZeroUsize::new(segment_files(files)).unwrap_or(NonZeroUsize::MIN),
+        max_open_files: NonZeroUsize::new(open_files).unwrap_or(NonZeroUsize::MIN),
         readers: settings.disk_threads.readers,
         writers: settings.disk_threads.writers,
         cleaners: settings.disk_threads.cleaners,

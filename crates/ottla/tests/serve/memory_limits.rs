@@ -2,7 +2,6 @@
 
 use std::{fs, thread};
 
-use ottla_engine::settings::BrokerSettings;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -41,10 +40,7 @@ fn a_budget_that_does_not_fit_is_reported_and_the_default_fits() {
     ] {
         let dir = dir();
         let broker = Ottla::start_limited(dir.path(), LIMIT, &[args, &ONE_THREAD].concat());
-        let mut settings = BrokerSettings::default();
-        settings.apply("memory.budget", &format!("{mib}MiB")).unwrap();
-        let peak = settings.memory.on_host((128 - mib) << 20).peak().div_ceil(1 << 20);
-        let line = format!("{mib} MiB ({origin}); at most {peak} MiB in all, plus connections");
+        let line = format!("{mib} MiB ({origin}); plan {} MiB for the whole process", 2 * mib);
         assert_eq!(broker.line("memory"), Some(&*line));
         broker.stop(Signal::TERM);
         let log = fs::read_to_string(dir.path().join("log")).unwrap();

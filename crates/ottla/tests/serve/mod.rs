@@ -132,7 +132,7 @@ fn the_startup_output_shows_addresses_and_settings() {
     assert_eq!(broker.block.lines().next(), Some(concat!("ottla ", env!("CARGO_PKG_VERSION"))));
     assert_eq!(broker.line("data"), Some("here"));
     assert!(broker.line("durability").unwrap().starts_with("fsync"), "{}", broker.block);
-    assert!(broker.line("memory").unwrap().starts_with("64 MiB (--memory); at most "));
+    assert!(broker.line("memory").unwrap().starts_with("64 MiB (--memory); plan 128 MiB "));
     assert_eq!(broker.line("topics"), Some("0"));
     let container = ["/.dockerenv", "/run/.containerenv"].iter().any(|mark| Path::new(mark).exists());
     assert_eq!(broker.block.contains("--advertise HOST:PORT"), container, "{}", broker.block);

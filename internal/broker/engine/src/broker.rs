@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use ottla_budget::{Budget, RecordWorkers};
+use ottla_budget::{Budget, Headroom, RecordWorkers};
 use ottla_lean::boxed;
 use ottla_records::{LogId, TopicId};
 use ottla_registry::Registry;
@@ -86,7 +86,8 @@ impl Broker {
     ) -> Result<Self, StartError> {
         let (env, kept_settings) = open_env(storage, settings, clock, random).await?;
         let settings = env.settings();
-        let workers = RecordWorkers::shared(env.storage.workers(), settings.memory.workers);
+        let workers =
+            RecordWorkers::shared(env.storage.workers(), settings.memory.workers, env.headroom.clone());
         let reader = RecordReader::new(workers.clone(), env.conditions.clone());
         let catalog = Arc::new(Catalog::new(env.clone()));
         let security = Arc::new(Security::load(&env, catalog.clone()).await?);
@@ -384,6 +385,7 @@ async fn open_env(
     let env = Env {
         started_at: time.now_for_numbers(),
         memory: Budget::new(settings.memory.responses).with_headroom(settings.memory.responses_headroom),
+        headroom: Headroom::default(),
         metrics: Metrics::default(),
         storage,
         clock,

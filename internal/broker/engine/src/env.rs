@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use ottla_budget::Budget;
+use ottla_budget::{Budget, Headroom};
 use ottla_records::TimestampMs;
 use ottla_storage::{
     BackupStatus, Clock, DamageReport, Random, SortingMetrics, Storage, StorageMetrics, TimeJudge,
@@ -24,6 +24,7 @@ pub struct Env {
     pub(crate) ownership: Arc<Ownership>,
     /// The memory for responses until they are written, and for groups.
     pub(crate) memory: Budget,
+    pub(crate) headroom: Headroom,
     pub(crate) conditions: Conditions,
     pub(crate) failures: Failures,
     pub(crate) notices: Arc<Notices>,

@@ -79,7 +79,7 @@ pub use ottla_coordinator as coordinator;
 
 pub use internal::{MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, is_internal};
 pub use log_levels::{AUDIT, LogLevel, LogLevels};
-pub use memory_waits::MemoryFor;
+pub use memory_waits::{MemoryFor, headroom};
 /// The schema registry.
 pub use ottla_registry as registry;
 /// The rules of users and permissions.

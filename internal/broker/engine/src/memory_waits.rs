@@ -8,9 +8,12 @@ use std::{
     task::Poll,
 };
 
-use ottla_budget::{LONG_WAIT, Waiter, report_long_wait};
+use ottla_budget::{Headroom, LONG_WAIT, Waiter, report_long_wait};
 use ottla_lean::LeanSort;
-use ottla_storage::conditions::{Case, CommandKind, causes::MEMORY_WAITS};
+use ottla_storage::conditions::{
+    Case,
+    causes::{MEMORY_WAITS, STORAGE_BEHIND},
+};
 
 use crate::{Env, metrics::ConnectionUsage};
 
@@ -28,6 +31,11 @@ pub enum MemoryFor {
     Records,
 }
 
+/// Admits the work of all protocols by the free memory of the host.
+pub fn headroom(env: &Env) -> &Headroom {
+    &env.headroom
+}
+
 impl Env {
     /// Runs a wait for memory, and reports it once if it takes long.
     pub async fn wait_for_memory<T>(&self, share: MemoryFor, wait: impl Future<Output = T>) -> T {
@@ -43,11 +51,18 @@ impl Env {
         // Thousands of clients may wait at once, and the search for the holders visits every connection.
         let second = self.clock.monotonic().as_secs() + 1;
         if self.metrics.long_wait_seconds[share as usize].swap(second, Ordering::Relaxed) != second {
+            // Producers that wait for the storage keep their requests, so further requests wait for it too.
+            let is_behind_records = share == MemoryFor::Requests && self.is_storage_memory_short();
+            let share = if is_behind_records { MemoryFor::Records } else { share };
             let (name, holders) = (share.name(), self.holders(share));
-            let detail = format!("a client has waited {LONG_WAIT:?} for {name} (memory.budget): {holders}");
-            let command = format!("ottla serve --memory {}MiB", 2 * (self.settings().memory_budget >> 20));
-            self.conditions
-                .raise(&MEMORY_WAITS, Case::new(name, &detail).with_command(CommandKind::Local, command));
+            if share == MemoryFor::Records {
+                let detail = format!("a client has waited {LONG_WAIT:?}, and {holders}");
+                self.conditions.raise(&STORAGE_BEHIND, Case::of_broker(&detail));
+            } else {
+                let detail =
+                    format!("a client has waited {LONG_WAIT:?} for {name} (memory.budget): {holders}");
+                self.conditions.raise(&MEMORY_WAITS, Case::new(name, &detail));
+            }
         }
         self.metrics.long_memory_waits.add(1);
     }
@@ -67,7 +82,7 @@ impl Env {
             ),
             MemoryFor::Records => {
                 let storage = self.storage.metrics();
-                let medium = if storage.bucket.is_some() { "bucket" } else { "disk" };
+                let medium = if storage.bucket.is_some() { "bucket or the database" } else { "disk" };
                 format!("records that wait for the {medium} hold {} KiB", storage.memory.records >> 10)
             }
         }

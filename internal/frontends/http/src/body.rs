@@ -7,7 +7,7 @@ use std::{fmt::Display, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{StatusCode, body::Body};
-use ottla_budget::{Budget, MemoryPlan, Reservation};
+use ottla_budget::{Budget, Headroom, MemoryPlan, Reservation};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout},
@@ -38,6 +38,7 @@ pub(crate) struct BodyMemory {
     /// One body at a time may have up to this size, which holds the largest record in Base64.
     pub(crate) large_bytes: usize,
     budget: Budget,
+    headroom: Headroom,
     /// A permit for each byte that bodies may take together.
     permits: Arc<Semaphore>,
     permit_count: usize,
@@ -47,16 +48,23 @@ pub(crate) struct BodyMemory {
 }
 
 impl BodyMemory {
-    pub(crate) fn new(budget: Budget, plan: &MemoryPlan) -> Self {
+    pub(crate) fn new(budget: Budget, headroom: Headroom, plan: &MemoryPlan) -> Self {
         Self {
             ordinary_bytes: plan.http_body,
             large_bytes: plan.http_large_body,
             budget,
+            headroom,
             permits: Arc::new(Semaphore::new(plan.http_bodies)),
             permit_count: plan.http_bodies,
             large_permit: Arc::new(Semaphore::new(1)),
             waiters: Arc::new(()),
         }
+    }
+
+    /// Waits until the host has the memory for work of this size.
+    pub(crate) async fn admit(&self, bytes: usize) -> Result<(), Error> {
+        let admitted = self.headroom.admit(bytes).await;
+        admitted.map_err(|why| Error { is_short_of_memory: true, ..Error::unavailable(why.to_string()) })
     }
 
     fn is_short(&self) -> bool {
@@ -123,10 +131,12 @@ pub(crate) async fn read(
         if large.is_none() && counted(received) > 0 {
             if received.max(expected) > memory.ordinary_bytes {
                 large = Some(memory.reserve_large().await?);
+                memory.admit(COPIES * received.max(expected)).await?;
                 (held, start) = (None, Instant::now());
                 bytes.reserve_exact(if expected < received { most } else { expected } - bytes.len());
             } else if held.is_none() {
                 held = Some(memory.reserve(counted(expected)).await?);
+                memory.admit(COPIES * expected).await?;
             }
         }
         if let Some((held, _)) = &mut held {
@@ -136,6 +146,10 @@ pub(crate) async fn read(
     }
     if let Some((held, _)) = &mut held {
         held.shrink(counted(received));
+    }
+    // Others may have taken the memory for the copies while the body arrived.
+    if let Some(memory) = memory.filter(|_| counted(received) > 0) {
+        memory.admit((COPIES - 1) * received).await?;
     }
     Ok(holding(bytes.into(), (held, large)))
 }
@@ -173,7 +187,7 @@ mod tests {
 
     fn memory_of(budget: u64) -> BodyMemory {
         let plan = MemoryPlan::of(budget, false);
-        BodyMemory::new(Budget::new(plan.responses), &plan)
+        BodyMemory::new(Budget::new(plan.responses), Headroom::default(), &plan)
     }
 
     /// Sends pieces with a pause before each. Returns the length of the body or the status of its error, and the seconds.

@@ -13,7 +13,8 @@ pub(crate) const UNCOUNTED_BYTES: usize = 256 << 10;
 /// How often a request asks for memory, and the pause in between.
 const MEMORY_ATTEMPTS: usize = 100;
 pub(crate) const MEMORY_PAUSE: Duration = Duration::from_millis(10);
-const SHORT_OF_MEMORY: &str = "the broker is short of memory; try again, or raise memory.budget";
+const SHORT_OF_MEMORY: &str =
+    "the broker is short of memory; try again, or raise memory.budget if the host has room";
 
 /// Takes memory from the budget, but leaves a quarter to Kafka clients.
 pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {

@@ -34,6 +34,8 @@ use crate::{
 const REPORT_PATIENCE: Duration = PATIENCE.saturating_add(Duration::from_millis(700));
 /// The longest body without records, in bytes. The HTTP thread parses such a body itself.
 const SMALL_BODY_BYTES: usize = 64 << 10;
+/// About how much memory the registry needs to parse each byte of a schema.
+const SCHEMA_BYTES_PER_BYTE: usize = 32;
 /// The longest body from a client that has not authenticated. It holds the longest name and password, in escapes.
 const LOGIN_BODY_BYTES: usize = 16 << 10;
 /// How long a request waits to learn of a topic that another broker may have created.
@@ -123,6 +125,7 @@ impl Service {
         let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);
         if let Some(target) = registry::target(head, peer) {
             let body = read(body, services.bodies.ordinary_bytes, Some(&services.bodies)).await?;
+            services.bodies.admit(SCHEMA_BYTES_PER_BYTE * body.len()).await?;
             registry::await_cluster(&services).await?;
             check_not_revoked(user.as_ref())?;
             return registry::answer(

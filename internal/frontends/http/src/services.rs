@@ -60,7 +60,11 @@ impl Services {
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
         Rc::new(Self {
-            bodies: BodyMemory::new(handle.broker().memory().clone(), &handle.broker().settings().memory),
+            bodies: BodyMemory::new(
+                handle.broker().memory().clone(),
+                ottla_engine::headroom(handle.broker().env()).clone(),
+                &handle.broker().settings().memory,
+            ),
             workers: workers::open(&handle),
             limits,
             settlements: Semaphore::new(CHANGES_MAX),

@@ -103,6 +103,13 @@ struct Cached {
     log_start: i64,
 }
 
+impl Fetching {
+    /// The id of the session that the request continues, or 0.
+    pub(crate) fn session_id(&self) -> i32 {
+        if let Kind::Incremental(id) = self.kind { id } else { 0 }
+    }
+}
+
 impl FetchSessions {
     /// Keeps at most `sessions_max` sessions, with at most `partitions_max` partitions in total.
     pub(crate) fn new(random: Arc<dyn Random>, sessions_max: usize, partitions_max: usize) -> Self {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_budget::{Budget, MemoryPlan, Reservation};
+use ottla_budget::{Budget, Headroom, MemoryPlan, Reservation, SMALL_WORK_BYTES};
 use ottla_engine::{Broker, MemoryFor};
 use ottla_network::{FrameMemory, Spool};
 
@@ -29,6 +29,7 @@ pub(crate) struct Memory {
     pub(crate) converted: Budget,
     /// For small responses without records, so that consumers cannot make them wait.
     pub(crate) small_responses: Budget,
+    pub(crate) headroom: Headroom,
     pub(crate) plan: Arc<MemoryPlan>,
     /// The maximum size of a request, in bytes.
     pub(crate) request_bytes_max: usize,
@@ -39,7 +40,13 @@ pub(crate) struct Memory {
 impl Memory {
     /// Whether responses wait for memory, or will soon find none for their records.
     pub(crate) fn are_responses_short(&self) -> bool {
-        self.responses.free() < self.plan.responses_low
+        self.responses.free() < self.plan.responses_low || self.headroom.is_short()
+    }
+
+    /// Whether a response may take this much besides its records, and leave enough for others.
+    pub(crate) fn can_spare(&self, bytes: usize) -> bool {
+        bytes <= self.counted(self.responses.free().saturating_sub(self.plan.responses_low))
+            && !self.headroom.is_short()
     }
 
     /// Waits for the memory of converted records. The caller must hold no memory for responses. Records that exceed
@@ -77,6 +84,24 @@ pub(crate) struct ResponseMemory {
 impl ResponseMemory {
     /// Waits for the memory of a response of this size. The caller must hold no memory for responses.
     pub(crate) async fn wait(broker: &Broker, memory: &Memory, bytes: usize) -> Self {
+        let space = Self::reserve(broker, memory, bytes).await;
+        if bytes > SMALL_WORK_BYTES {
+            memory.headroom.delay(bytes).await;
+        }
+        space
+    }
+
+    /// Waits for the memory of a response with records, which must leave the share for small responses alone. The caller must
+    /// hold no memory for responses.
+    pub(crate) async fn wait_for_shared(broker: &Broker, memory: &Memory, bytes: usize) -> Self {
+        let reserving = memory.responses.reserve(memory.counted(bytes));
+        Self {
+            shared: broker.env().wait_for_memory(MemoryFor::Responses, reserving).await,
+            ..Self::default()
+        }
+    }
+
+    async fn reserve(broker: &Broker, memory: &Memory, bytes: usize) -> Self {
         let mut space = Self::default();
         if space.try_grow(memory, bytes) {
             return space;

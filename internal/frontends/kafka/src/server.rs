@@ -58,6 +58,7 @@ pub fn serve(
             spool: network.spool().clone(),
             responses: broker.memory().clone(),
             converted: Budget::new(settings.memory.converted),
+            headroom: ottla_engine::headroom(broker.env()).clone(),
             oversized: Budget::new(OVERSIZED_TOKEN),
             small_responses: small_responses.clone(),
             plan: Arc::new(plan),

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::Broker;
+use ottla_engine::{Broker, headroom};
 use ottla_lean::task::spawn_local;
 use ottla_storage::conditions::{Case, CommandKind};
 use parking_lot::Mutex;
@@ -19,6 +19,10 @@ use crate::causes::REFUSED_CONNECTIONS;
 
 /// How many connections are always allowed. Otherwise nobody could raise `max.connections` again.
 const CONNECTIONS_MIN: usize = 10;
+/// How many are allowed on a host without free memory, so that an operator can still delete topics.
+const CONNECTIONS_WITHOUT_HEADROOM: usize = 500;
+/// An estimate for a new connection with its socket and its handshakes.
+const CONNECTION_BYTES: usize = 32 << 10;
 
 /// The limits for all listeners of a server.
 #[derive(Clone)]
@@ -122,7 +126,11 @@ impl ConnectionLimits {
                 .with_command(CommandKind::Client, command)
                 .into())
         };
+        let admitted = headroom(self.broker.env()).try_admit(CONNECTION_BYTES);
         let mut open = self.open.lock();
+        if let (Err(why), CONNECTIONS_WITHOUT_HEADROOM..) = (admitted, open.all) {
+            return Err(Case::of_broker(&why).into());
+        }
         if open.all >= self.sockets_max {
             let why = format!("{} connections use all files that storage leaves (ulimit -Hn)", open.all);
             return Err(Case::of_broker(&why).into());

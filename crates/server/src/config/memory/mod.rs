@@ -1,4 +1,5 @@
-//! Fits the broker into the memory that the host allows: the default budget, and the spare memory beside the budget.
+//! Fits the broker into the memory that the host allows: the default budget, the spare memory beside the budget, the advice
+//! about a larger one, and the measurements for [`Headroom`](ottla_budget::Headroom).
 
 mod causes;
 mod file_cost;
@@ -8,12 +9,12 @@ mod tests;
 
 use std::{fmt, fs, path::Path};
 
-use ottla_budget::{BUDGET_BYTES_MIN, PROGRAM_BYTES};
-use ottla_engine::{Broker, settings::BrokerSettings};
-use ottla_storage::conditions::Case;
+use ottla_budget::{BUDGET_BYTES_MIN, Host, HostUsage, PROGRAM_BYTES};
+use ottla_engine::{Broker, headroom, settings::BrokerSettings};
+use ottla_storage::conditions::{BudgetAdvice, Case, Conditions, advise_budget};
 use rustix::process::{Resource, getrlimit};
 
-use self::causes::BUDGET_TOO_LARGE;
+use self::causes::{BUDGET_TOO_LARGE, MEMORY_PRESSURE};
 pub(super) use self::file_cost::{COST_PER_BYTE, file_cost};
 use super::Config;
 
@@ -37,8 +38,6 @@ pub enum MemoryLimit {
 
 impl MemoryLimit {
     pub(super) fn of_process() -> Vec<Self> {
-        // The name of an unrelated mount need not be UTF-8.
-        let read = |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
         let mut limits = linux::limits(&read);
         limits.extend(getrlimit(Resource::As).current.map(Self::AddressSpace));
         limits
@@ -102,6 +101,44 @@ impl HostMemory {
         }
         Self { limits, deciding }
     }
+
+    /// Twice the budget, or as much as the host allows if that is still worth a restart.
+    fn advice(&self, budget: u64) -> BudgetAdvice {
+        let tightest = self.limits.iter().min_by_key(|limit| limit.default_budget());
+        let larger = budget.saturating_mul(2).min(tightest.map_or(u64::MAX, |limit| limit.default_budget()));
+        match tightest {
+            Some(limit) if larger < budget.saturating_add(budget / 4) => BudgetAdvice::HostTooSmall(format!(
+                "{limit}, so add memory before you raise the budget of {} MiB",
+                budget >> 20
+            )),
+            _ => BudgetAdvice::RaiseTo { mib: larger >> 20 },
+        }
+    }
+}
+
+/// The cgroups and the machine of this process.
+struct OwnHost {
+    groups: Vec<linux::LimitedGroup>,
+    conditions: Conditions,
+}
+
+impl Host for OwnHost {
+    fn usage(&self) -> Option<HostUsage> {
+        linux::usage(&self.groups, &read)
+    }
+
+    fn report_shortage(&self, usage: HostUsage) {
+        let [used, limit, sockets, dirty] =
+            [usage.used, usage.limit, usage.sockets, usage.dirty].map(|it| it >> 20);
+        let mut detail = format!("its processes use {used} of {limit} MiB");
+        if sockets > 0 {
+            detail += &format!(", with {sockets} MiB in socket buffers");
+        }
+        if usage.dirty >= usage.reserve() / 2 {
+            detail += &format!("; another {dirty} MiB wait for the disk, so a faster disk helps too");
+        }
+        self.conditions.raise(&MEMORY_PRESSURE, Case::of_broker(&detail));
+    }
 }
 
 impl Config {
@@ -141,8 +178,19 @@ impl Config {
 
     /// Tells a broker about the limits of its host.
     pub(crate) fn limit_memory(&self, broker: &Broker) {
+        advise_budget(broker.conditions(), self.memory.advice(self.settings.memory_budget));
+        if !self.memory.limits.is_empty() {
+            let host =
+                OwnHost { groups: linux::limited_groups(&read), conditions: broker.conditions().clone() };
+            headroom(broker.env()).watch(Box::new(host));
+        }
         broker.set_spare_memory(self.spare_memory());
         let case = self.budget_fault().map(|fault| Case::of_broker(&fault));
         broker.conditions().set(&BUDGET_TOO_LARGE, Vec::from_iter(case));
     }
+}
+
+fn read(path: &Path) -> String {
+    // The name of an unrelated mount need not be UTF-8.
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }

@@ -1,3 +1,7 @@
+use std::{sync::Arc, time::Duration};
+
+use ottla_storage::{ManualClock, conditions::causes::MEMORY_WAITS};
+
 use super::{MemoryLimit::*, *};
 
 const V1: &str = "cgroup cgroup rw,memory";
@@ -74,4 +78,58 @@ fn ten_thousand_declared_topics_fit_into_a_small_container() {
     let topic = |n| format!("[topics.orders-{n}]\npartitions = 3\n\"retention.ms\" = \"7d\"\n\n");
     let file = Vec::from_iter((0..10_000).map(topic)).concat();
     assert!(file_cost(file.as_bytes()) < Cgroup(128 << 20).spare(0));
+}
+
+#[test]
+fn the_usage_omits_caches_and_is_that_of_the_fullest_limit() {
+    let v1 = "rss 1\nshmem 2\ntotal_cache 900\ntotal_rss_huge 7\ntotal_rss 50\ntotal_shmem 2\ntotal_dirty 9";
+    let v2 = "anon_thp 7\nanon 50\nfile 900\nsock 20\nslab_reclaimable 9\nslab_unreclaimable 3\nfile_dirty 4";
+    for (system, stat, available_kib, [limit, used, sockets, dirty]) in
+        [(V1, v1, 8, [1000, 52, 0, 9]), (V2, v2, 8, [1000, 73, 20, 4]), (V2, v2, 1, [8192, 7168, 0, 0])]
+    {
+        let read = |path: &Path| match path.to_str().unwrap() {
+            "/proc/self/cgroup" => "4:memory:/a/b\n0::/a/b".into(),
+            "/proc/self/mountinfo" => format!("2 1 0:9 / /c rw - {system}"),
+            "/proc/meminfo" => format!("MemTotal: 8 kB\nMemAvailable: {available_kib} kB"),
+            "/c/a/memory.max" | "/c/a/memory.limit_in_bytes" => "1000".into(),
+            "/c/a/memory.stat" => stat.into(),
+            _ => String::new(),
+        };
+        let usage = linux::usage(&linux::limited_groups(&read), &read);
+        assert_eq!(usage, Some(HostUsage { limit, used, sockets, dirty }));
+    }
+}
+
+#[test]
+fn a_shortage_names_the_disk_and_ends() {
+    let clock = Arc::new(ManualClock::default());
+    let host = OwnHost { groups: Vec::new(), conditions: Conditions::new(clock.clone()) };
+    for dirty_mib in [1, 20] {
+        host.report_shortage(HostUsage {
+            limit: 128 << 20,
+            used: 99 << 20,
+            sockets: 0,
+            dirty: dirty_mib << 20,
+        });
+        let detail = &host.conditions.cases("memory-pressure")[0].detail;
+        assert!(detail.contains("99 of 128 MiB") && detail.contains("disk") == (dirty_mib == 20), "{detail}");
+    }
+    clock.advance(Duration::from_secs(60));
+    assert!(host.conditions.cases("memory-pressure").is_empty());
+}
+
+#[test]
+fn the_advised_budget_fits_the_host() {
+    for (limit_mib, expected) in [(4096, Some("512MiB")), (800, Some("400MiB")), (512, None)] {
+        let conditions = Conditions::new(Arc::new(ManualClock::default()));
+        let host = HostMemory { limits: vec![Cgroup(limit_mib << 20)], deciding: None };
+        advise_budget(&conditions, host.advice(256 << 20));
+        conditions.raise(&MEMORY_WAITS, Case::of_broker(&"a client waits"));
+        let case = &conditions.cases("memory-waits")[0];
+        assert_eq!(
+            case.command.as_ref().and_then(|it| it.words.strip_prefix("ottla serve --memory ")),
+            expected
+        );
+        assert_eq!(case.detail.contains("limited to 512 MiB, so add memory"), expected.is_none());
+    }
 }

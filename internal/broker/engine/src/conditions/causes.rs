@@ -1,8 +1,6 @@
 //! The causes that the engine measures.
 
-use ottla_storage::conditions::{Cause, Command, Severity};
-
-const LARGER_BUDGET: Option<Command> = Command::local("ottla serve --memory SIZE");
+use ottla_storage::conditions::{Cause, Command, LARGER_BUDGET, Severity};
 
 pub(super) static DAMAGE: Cause = Cause {
     code: "storage-damaged",

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ottla_lean::SortedSet;
-use ottla_storage::conditions::{Case, CommandKind, Named};
+use ottla_storage::conditions::{Case, Named};
 
 use super::{
     Monitor,
@@ -40,6 +40,8 @@ fn is_almost_full(used: usize, limit: usize) -> bool {
 }
 
 fn memory(monitor: &Monitor) {
+    // Other processes, and work that needs no admission, change the free memory too.
+    monitor.env.headroom.measure();
     let (settings, registry) = (monitor.env.settings(), monitor.registry.size());
     let groups = monitor.env.metrics.group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
     for (cause, is_short, bytes) in [
@@ -47,11 +49,7 @@ fn memory(monitor: &Monitor) {
         (&QUEUE_MEMORY, monitor.queues.is_memory_almost_full(), monitor.queues.memory().used()),
         (&SCHEMA_MEMORY, registry.is_almost_full, registry.bytes),
     ] {
-        let case = || {
-            let words = format!("ottla serve --memory {}MiB", 2 * (settings.memory_budget >> 20));
-            Case::of_broker(&format_args!("{} KiB are in use", bytes >> 10))
-                .with_command(CommandKind::Local, words)
-        };
+        let case = || Case::of_broker(&format_args!("{} KiB are in use", bytes >> 10));
         monitor.set_case(cause, is_short.then(case));
     }
 }

@@ -51,7 +51,7 @@ pub(crate) static RECORD_TOO_LARGE: Cause = Cause {
     what: "A record is too large for the broker to open.",
     why: "MQTT subscribers and searches skip it, its dead letter has no copy, and a schedule waits at it. Kafka consumers \
           still get it.",
-    fix: "Raise memory.budget to the size that the details name, or produce smaller records.",
+    fix: "Raise memory.budget to the size that the details name, on a host with twice that memory. Or produce smaller records.",
     command: None,
     ends_after: AFTER_LOSS,
 };

@@ -49,6 +49,7 @@ impl BatchAppender {
 
     /// Waits until this many more bytes can be appended.
     pub async fn ready(&self, bytes: usize) {
+        self.writer.env.headroom.delay(bytes).await;
         self.writer.env.wait_for_memory(MemoryFor::Records, self.storage.ready(bytes)).await;
     }
 

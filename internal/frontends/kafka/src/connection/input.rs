@@ -197,6 +197,7 @@ impl<'a> Input<'a> {
                 Err(_) => self.wait_for_buffer(len, self.records()).await,
             }
         }
+        self.admit(len).await?;
         let Some(Own { buffer, since, has_records }) = &mut self.own else { return self.copy(len).await };
         let (since, mut may_spool) = (*since, *has_records && buffer.is_unused());
         let (mut part, mut turn_end) = (buffer.split(len), TURN_BYTES);
@@ -219,6 +220,17 @@ impl<'a> Input<'a> {
         let used = self.own.as_ref().map_or(0, |own| own.buffer.bytes().saturating_sub(own.buffer.space()));
         self.pace.note(used, since.elapsed());
         Ok(part.freeze())
+    }
+
+    /// Waits until the host has the memory to fill `len` bytes of the reserved buffer. Only records are refused. An answer would
+    /// need the request, so the connection closes, and the client sends them again.
+    async fn admit(&self, len: usize) -> Result<(), Ended> {
+        match self.limits.memory.headroom.admit(len).await {
+            Err(why) if self.own.as_ref().is_some_and(|own| own.has_records) => {
+                Err(Ended::misbehaved("no memory on the host", why.to_string()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Reads the next `len` bytes into a buffer that is not counted. So they must be few.
@@ -260,6 +272,7 @@ impl<'a> Input<'a> {
         self.pace.note(len, since.elapsed());
         // A complete frame fills its buffer at once.
         self.wait_for_buffer(len, Content::Records(Pace::default())).await;
+        self.admit(len).await?;
         let buffer = self.own.as_mut().map(|own| own.buffer.split(len)).unwrap_or_default();
         let mut frame = spooled.read(buffer).await?;
         frame.extend_from_slice(&unwritten);

@@ -261,9 +261,11 @@ impl<'a> Answers<'a> {
             return Err(Ended::Idle);
         }
         let are_responses_wanted = memory.responses.is_short()
+            || memory.headroom.is_short()
             || memory.oversized.is_short()
             || memory.responses.free() < UNCOUNTED_BYTES;
-        let is_wanted = (are_responses_wanted && own_bytes(&self.ready) > KEPT_BYTES_MAX)
+        let kept_bytes = own_bytes(&self.ready) + self.ready.capacity() * size_of::<Part>();
+        let is_wanted = (are_responses_wanted && kept_bytes > KEPT_BYTES_MAX)
             || ((are_responses_wanted || memory.converted.is_short())
                 && self.ready.iter().any(Part::is_converted))
             || self.requests.holds_wanted_frames()

@@ -42,6 +42,7 @@ mod live_settings;
 mod many_topics;
 mod members;
 mod memory;
+mod memory_pressure;
 mod metadata;
 mod offset_commit;
 mod offset_delete;

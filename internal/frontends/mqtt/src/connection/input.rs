@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use ottla_engine::MemoryFor;
+use ottla_engine::{MemoryFor, headroom};
 use ottla_mqtt_protocol::{Reason, packet_len, websocket::Decoder};
 use ottla_network::{
     Content, FrameBuffer, NetworkThread, Pace, ReadSize, Reader, SLOW_ARRIVAL, SPOOL_AFTER,
@@ -296,5 +296,8 @@ async fn append_to_spool(
 
 async fn wait_for_buffer(network: &NetworkThread, len: usize, pace: Pace) -> FrameBuffer {
     let taking = network.frames.take(len, Content::Records(pace));
-    network.handle.broker().env().wait_for_memory(MemoryFor::Requests, taking).await
+    let env = network.handle.broker().env();
+    let buffer = env.wait_for_memory(MemoryFor::Requests, taking).await;
+    headroom(env).delay(len).await;
+    buffer
 }

@@ -29,7 +29,7 @@ fn check_table(page: &str, title: &str, rows: fn(MemoryPlan) -> Vec<(&'static st
 
 #[test]
 fn the_tables_of_the_manual_are_up_to_date() {
-    check_table("run/operating.md", "most MiB with a budget of", |plan| {
+    check_table("internals/memory.md", "most MiB with a budget of", |plan| {
         [plan.peak_parts(), vec![("**in all**", plan.peak())]].concat()
     });
     check_table("internals/memory.md", "share in MiB, of a budget of", |plan| {

@@ -14,7 +14,11 @@ mod tests;
 mod worker;
 
 use std::{
-    convert::Infallible, future::pending, panic::resume_unwind, sync::Arc, thread::available_parallelism,
+    convert::Infallible,
+    future::pending,
+    panic::resume_unwind,
+    sync::{Arc, OnceLock},
+    thread::available_parallelism,
 };
 
 use ottla_lean::{
@@ -29,7 +33,7 @@ pub use self::{
     limits::{DECODER_BYTES, HEADROOM_BYTES, RecordTooLarge, UnreadableBatch, WorkerLimits},
     worker::{INLINE_BYTES, Worker, forbid_codecs_on_this_thread},
 };
-use crate::{Budget, Reservation};
+use crate::{Budget, Headroom, Reservation, headroom::Claim};
 
 /// The workers of one broker. Its engine and its storage share them.
 #[derive(Clone, Debug)]
@@ -43,6 +47,7 @@ struct Pools {
     large: Budget,
     /// One permit per core, for the jobs of `ordinary`. The sizes of the other pools limit their threads.
     cores: Arc<Semaphore>,
+    headroom: OnceLock<Headroom>,
 }
 
 /// The error of a job.
@@ -70,6 +75,7 @@ struct Attempt {
     worker: Worker,
     memory: Option<Reservation>,
     _core: Option<OwnedSemaphorePermit>,
+    _claim: Option<Claim>,
 }
 
 impl RecordWorkers {
@@ -77,12 +83,14 @@ impl RecordWorkers {
     pub fn new(limits: WorkerLimits) -> Self {
         let [small, ordinary, large] = [limits.small, limits.ordinary, limits.large].map(Budget::new);
         let cores = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from)));
-        Self(Arc::new(Pools { limits, small, ordinary, large, cores }))
+        Self(Arc::new(Pools { limits, small, ordinary, large, cores, headroom: OnceLock::new() }))
     }
 
-    /// The workers of the storage, or new ones if it has none with these limits.
-    pub fn shared(of_storage: Option<Self>, limits: WorkerLimits) -> Self {
-        of_storage.filter(|it| it.limits() == limits).unwrap_or_else(|| Self::new(limits))
+    /// The workers of the storage, or new ones if it has none with these limits. Large jobs then wait for `headroom`.
+    pub fn shared(of_storage: Option<Self>, limits: WorkerLimits, headroom: Headroom) -> Self {
+        let workers = of_storage.filter(|it| it.limits() == limits).unwrap_or_else(|| Self::new(limits));
+        let _ = workers.0.headroom.set(headroom);
+        workers
     }
 
     /// The sizes of the pools.
@@ -171,7 +179,7 @@ impl RecordWorkers {
     /// Waits until a job of this size may run.
     #[boxed]
     async fn begin(&self, kind: JobKind, bytes: usize) -> Attempt {
-        let Pools { limits, small, ordinary, large, cores } = &*self.0;
+        let Pools { limits, small, ordinary, large, cores, headroom } = &*self.0;
         let is_large = bytes > ordinary.total();
         let bytes = if is_large { large.total() } else { bytes.max(JOB_BYTES_MIN) };
         let own_pool = async {
@@ -185,7 +193,13 @@ impl RecordWorkers {
             granted = own_pool => granted,
             memory = kind.reserve(small, bytes), if may_use_reserve => (memory, None),
         };
-        Attempt { worker: Worker::new(*limits, bytes, is_large), memory, _core }
+        // The caller's own thread has no timer.
+        let _claim = match headroom.get().filter(|_| is_large && kind != JobKind::OnCallersThread) {
+            // Few jobs take more of their pool than a record and its copy.
+            Some(headroom) => Some(headroom.claim(2 * limits.record_bytes_max).await),
+            None => None,
+        };
+        Attempt { worker: Worker::new(*limits, bytes, is_large), memory, _core, _claim }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The causes that a single broker and a cluster have in common.
 
-use super::{AFTER_REFUSAL, Cause, Command, Severity};
+use super::{AFTER_REFUSAL, Cause, Command, LARGER_BUDGET, Severity};
 
 pub static COMPACTION_FAILS: Cause = Cause {
     code: "compaction-fails",
@@ -36,7 +36,7 @@ pub static TOO_MANY_PRODUCERS: Cause = Cause {
     what: "There are too many idempotent producers.",
     why: "If a forgotten producer retries a batch, it is written twice.",
     fix: "Reuse producers, or restart the broker with a larger budget:",
-    command: Command::local("ottla serve --memory SIZE"),
+    command: LARGER_BUDGET,
     ends_after: AFTER_REFUSAL,
 };
 pub static MEMORY_WAITS: Cause = Cause {
@@ -44,8 +44,18 @@ pub static MEMORY_WAITS: Cause = Cause {
     severity: Severity::Warning,
     what: "Clients wait for memory.",
     why: "Their requests are late, and can time out.",
-    fix: "Fix slow clients or slow storage, or restart the broker with a larger budget:",
-    command: Command::local("ottla serve --memory SIZE"),
+    fix: "Fix the slow clients or downloads that hold it, or restart the broker with a larger budget:",
+    command: LARGER_BUDGET,
+    ends_after: AFTER_REFUSAL,
+};
+pub static STORAGE_BEHIND: Cause = Cause {
+    code: "storage-behind",
+    severity: Severity::Warning,
+    what: "Records arrive faster than the storage takes them.",
+    why: "Producers wait, and their requests can time out.",
+    fix: "Check the disk's free space, throughput and IOPS limit, or a cluster's bucket and database. Use faster \
+          storage, or compress the records. More memory helps only with short bursts.",
+    command: None,
     ends_after: AFTER_REFUSAL,
 };
 

@@ -3,6 +3,7 @@
 //! A part raises a condition when real work fails or data is given up, and clears it when the work succeeds. The table writes
 //! the log lines. The console, the metrics and `ottla doctor` read it through the engine.
 
+mod budget_advice;
 mod cause;
 pub mod causes;
 mod row;
@@ -16,6 +17,7 @@ use std::{
 
 use self::row::Row;
 pub use self::{
+    budget_advice::{BudgetAdvice, LARGER_BUDGET},
     cause::{AFTER_LOSS, AFTER_REFUSAL, Case, Cause, Command, CommandKind, Named, Severity},
     row::{Condition, OpenCase},
 };
@@ -32,6 +34,12 @@ pub struct Conditions {
 struct Table {
     rows: Vec<Row>,
     included: Vec<Conditions>,
+    budget_advice: Option<BudgetAdvice>,
+}
+
+/// Sets the advice for all later cases whose cause has the command [`LARGER_BUDGET`].
+pub fn advise_budget(conditions: &Conditions, advice: BudgetAdvice) {
+    conditions.lock().budget_advice = Some(advice);
 }
 
 impl Conditions {
@@ -45,9 +53,12 @@ impl Conditions {
     }
 
     /// Begins a case, or renews the one with the same subject.
-    pub fn raise(&self, cause: &'static Cause, case: Case) {
-        let now = self.clock.monotonic();
-        self.lock().row(cause).raise(case, now);
+    pub fn raise(&self, cause: &'static Cause, mut case: Case) {
+        let (now, mut table) = (self.clock.monotonic(), self.lock());
+        if let Some(advice) = &table.budget_advice {
+            advice.complete(cause, &mut case);
+        }
+        table.row(cause).raise(case, now);
     }
 
     /// Ends the case with this subject, if there is one.
@@ -66,9 +77,12 @@ impl Conditions {
     }
 
     /// Replaces all cases of a cause by the result of a measurement.
-    pub fn set(&self, cause: &'static Cause, cases: Vec<Case>) {
-        let now = self.clock.monotonic();
-        self.lock().row(cause).set(cases, now);
+    pub fn set(&self, cause: &'static Cause, mut cases: Vec<Case>) {
+        let (now, mut table) = (self.clock.monotonic(), self.lock());
+        if let Some(advice) = &table.budget_advice {
+            cases.iter_mut().for_each(|case| advice.complete(cause, case));
+        }
+        table.row(cause).set(cases, now);
     }
 
     /// Notes that a measurement has failed. The cases stay as they are until the next [`set`](Self::set).

@@ -27,9 +27,13 @@ use ottla_protocol::{
 };
 use ottla_records::{LeaderEpoch, LogId, Offset, ProducerId, TopicId};
 use ottla_storage::{Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest};
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    task::yield_now,
+    time::{Instant, timeout_at},
+};
 
 mod convert;
+mod memory;
 
 use self::convert::Readable;
 use super::{
@@ -54,6 +58,10 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 const LARGE_PARTITIONS: usize = 8;
 /// How often it checks that.
 const MEMORY_CHECK: Duration = Duration::from_millis(500);
+/// After this many partitions, a fetch yields to the thread's other tasks.
+const TURN_READS: usize = 1024;
+/// The pause of a client whose fetch the host had no memory for.
+const REFUSED_PAUSE_MS: i32 = 100;
 
 /// The first version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
@@ -112,6 +120,15 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
             return frame(call.correlation_id, call.version, &response);
         }
     };
+    if memory::admit(&context, fetching.partitions.len()).await.is_err() {
+        // Kafka gives the same answer to a consumer that exceeds its quota.
+        let response = FetchResponse {
+            session_id: fetching.session_id(),
+            throttle_time_ms: REFUSED_PAUSE_MS,
+            ..FetchResponse::default()
+        };
+        return frame(call.correlation_id, call.version, &response);
+    }
     let readable = Readable::of(call.version);
     let mut slots = resolve(&context, &request, &fetching);
     assign_roles(&context, call, &request.rack_id, &fetching, &mut slots).await;
@@ -150,7 +167,9 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
     let summaries: Vec<PartitionSummary> = slots.iter().map(|slot| slot.result.summary()).collect();
     let (session_id, new) = context.sessions.finish(&fetching, &summaries, clock.monotonic());
     let new = fetching.partitions.iter().zip(slots).zip(new).filter_map(|(slot, new)| new.then_some(slot));
-    encode(call, session_id, new.map(|(wanted, slot)| (wanted, slot.result)))
+    let response = encode(call, session_id, new.map(|(wanted, slot)| (wanted, slot.result)))?;
+    drop((request, fetching, summaries));
+    Ok(memory::counted(&context, response).await)
 }
 
 /// Reads the partitions. If there is too little data, waits for more.
@@ -323,8 +342,10 @@ async fn read(
     let has_read_enough = read_limit(context);
     // The logs before this index have been announced to the storage, or read.
     let mut prepared = 0;
+    let mut filled = 0;
+    let mut reads = 0;
     for (index, wanted) in fetching.partitions.iter().enumerate() {
-        if !at_least_one && has_read_enough() {
+        if !at_least_one && (has_read_enough() || memory::is_full(context, slots.len(), filled)) {
             space = 0;
         }
         prepared = prepared.max(index + 1);
@@ -338,6 +359,12 @@ async fn read(
         if let (true, Ok(log), Some(role)) = (slot.stale, &slot.log, &slot.role) {
             let (from, epoch) = (&wanted.from, role.epoch());
             slot.result = match diverging(log, epoch, from) {
+                // Even a read without space opens a segment.
+                Ok(None)
+                    if space == 0 && filled >= memory::FILLED_PARTITIONS_MIN && has_records(log, from) =>
+                {
+                    PartitionResult { bounds: Some(log.bounds()), more: true, ..PartitionResult::default() }
+                }
                 Ok(None) => {
                     let asked = read_request(from, space, at_least_one);
                     let asked = ReadRequest { offset: slot.skipped_to.unwrap_or(asked.offset), ..asked };
@@ -359,8 +386,13 @@ async fn read(
                 slot.result = PartitionResult { error, ..PartitionResult::default() };
             }
             slot.stale = false;
+            reads += 1;
+            if reads % TURN_READS == 0 {
+                yield_now().await;
+            }
         }
         space = space.saturating_sub(slot.result.bytes);
+        filled += usize::from(slot.result.bytes > 0);
         at_least_one &= slot.result.bytes == 0;
     }
 }
@@ -370,6 +402,12 @@ async fn read(
 pub(super) fn read_limit(context: &Context) -> impl Fn() -> bool {
     let end = context.broker().capabilities().reads_time_max.map(|time| Instant::now() + time);
     move || end.is_some_and(|end| Instant::now() >= end || context.memory.are_responses_short())
+}
+
+/// Whether the log has records at the requested offset, at either isolation level.
+fn has_records(log: &Arc<dyn Log>, from: &FetchPartition) -> bool {
+    let bounds = log.bounds();
+    !log.is_deleted() && (bounds.log_start..bounds.last_stable).contains(&Offset(from.fetch_offset))
 }
 
 fn read_request(from: &FetchPartition, space: usize, at_least_one: bool) -> ReadRequest {
@@ -419,7 +457,8 @@ pub(super) fn parts(context: &Context, log: &Arc<dyn Log>, read: Read) -> Vec<Pa
         return Vec::new();
     }
     let reserve = || context.memory.responses.try_reserve(in_memory).map(Rc::new);
-    let reservation = if in_memory > 0 { reserve() } else { None };
+    let reservation =
+        if in_memory > 0 && context.memory.headroom.has_room(in_memory) { reserve() } else { None };
     let origin = origin(log, read.origin);
     let mut skip = 0;
     let part = |piece: ReadPiece| {
