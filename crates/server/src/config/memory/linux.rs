@@ -9,6 +9,7 @@ use super::MemoryLimit;
 /// Version 1 shows a missing limit as a number near 2^63, which depends on the size of a page.
 const UNLIMITED_FROM: u64 = 1 << 62;
 const MEMINFO: &str = "/proc/meminfo";
+const ZFS_CACHE: &str = "/proc/spl/kstat/zfs/arcstats";
 
 /// Returns the text of a file, which is empty if the file cannot be read.
 type Read<'a> = &'a dyn Fn(&Path) -> String;
@@ -16,11 +17,14 @@ type Read<'a> = &'a dyn Fn(&Path) -> String;
 /// A cgroup of this process, or a parent, that has a limit.
 pub(super) struct LimitedGroup {
     dir: PathBuf,
+    /// The group of this process: `dir`, or one below it.
+    own_dir: PathBuf,
+    /// The first has the limit at which the kernel kills.
     limit_files: &'static [&'static str],
 }
 
 pub(super) fn limits(read: Read<'_>) -> Vec<MemoryLimit> {
-    let cgroup = limited_groups(read).iter().filter_map(|group| group.limit(&group.stat(read), read)).min();
+    let cgroup = limited_groups(read).iter().filter_map(|group| group.lowest_limit(read)).min();
     let mut limits = Vec::from_iter(cgroup.map(MemoryLimit::Cgroup));
     limits.extend(
         number_after("MemTotal:", &read(MEMINFO.as_ref())).map(|kib| MemoryLimit::Machine(kib << 10)),
@@ -31,12 +35,16 @@ pub(super) fn limits(read: Read<'_>) -> Vec<MemoryLimit> {
 pub(super) fn limited_groups(read: Read<'_>) -> Vec<LimitedGroup> {
     let [groups, mounts] = ["/proc/self/cgroup", "/proc/self/mountinfo"].map(|path| read(path.as_ref()));
     let all = mounts.lines().filter_map(|mount| groups_in(mount, &groups)).flatten();
-    all.filter(|group| group.limit(&group.stat(read), read).is_some()).collect()
+    all.filter(|group| group.lowest_limit(read).is_some()).collect()
 }
 
 /// The usage of the group or the machine, whichever has the least room.
 pub(super) fn usage(groups: &[LimitedGroup], read: Read<'_>) -> Option<HostUsage> {
-    let all = groups.iter().filter_map(|group| group.usage(read)).chain(machine_usage(read));
+    let meminfo = read(MEMINFO.as_ref());
+    // The kernel kills no process while it can swap.
+    let swap_free = number_after("SwapFree:", &meminfo).unwrap_or(0) << 10;
+    let machine = machine_usage(&meminfo, swap_free + reclaimable_zfs_cache(read).unwrap_or(0));
+    let all = groups.iter().filter_map(|group| group.usage(swap_free, read)).chain(machine);
     all.min_by_key(|usage| (usage.room(), usage.limit.saturating_sub(usage.used)))
 }
 
@@ -45,8 +53,12 @@ impl LimitedGroup {
         read(&self.dir.join("memory.stat"))
     }
 
-    fn limit(&self, stat: &str, read: Read<'_>) -> Option<u64> {
-        let own = self.limit_files.iter().filter_map(|file| read(&self.dir.join(file)).trim().parse().ok());
+    fn lowest_limit(&self, read: Read<'_>) -> Option<u64> {
+        self.limit(self.limit_files, &self.stat(read), read)
+    }
+
+    fn limit(&self, files: &[&str], stat: &str, read: Read<'_>) -> Option<u64> {
+        let own = files.iter().filter_map(|file| number_in(&self.dir.join(file), read));
         // Only version 1 tells the limit of the groups above the mount.
         own.chain(number_after("hierarchical_memory_limit", stat))
             .min()
@@ -55,24 +67,58 @@ impl LimitedGroup {
 
     /// The group's total would include the caches of pages and inodes, which grow to any limit. So this adds up the rest.
     /// Version 1 has the names with `total_`, and does not count sockets against the limit.
-    fn usage(&self, read: Read<'_>) -> Option<HostUsage> {
+    fn usage(&self, swap_free: u64, read: Read<'_>) -> Option<HostUsage> {
         let stat = self.stat(read);
+        let limit = self.limit(&self.limit_files[..1], &stat, read)?;
         let sum = |names: &[&str]| size(names.iter().filter_map(|name| number_after(name, &stat)).sum());
         let used = match number_after("total_rss", &stat) {
             Some(_) => sum(&["total_rss", "total_shmem"]),
             None => sum(&["anon", "shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable"]),
         };
         let dirty = sum(&["total_dirty", "total_writeback", "file_dirty", "file_writeback"]);
-        Some(HostUsage { limit: size(self.limit(&stat, read)?), used, sockets: sum(&["sock"]), dirty })
+        let swap = if swap_free == 0 { 0 } else { self.swap_left(limit, &stat, read).min(swap_free) };
+        let swappable = sum(&["total_rss", "anon"]).min(size(swap));
+        Some(HostUsage {
+            limit: size(limit),
+            used: used.saturating_sub(swappable),
+            sockets: sum(&["sock"]),
+            dirty,
+        })
+    }
+
+    /// How many more bytes the cgroups allow this process to swap.
+    fn swap_left(&self, limit: u64, stat: &str, read: Read<'_>) -> u64 {
+        let swappiness = number_in(&self.own_dir.join("memory.swappiness"), read)
+            .or_else(|| number_in(Path::new("/proc/sys/vm/swappiness"), read));
+        if swappiness == Some(0) {
+            return 0;
+        }
+        // Version 1 limits the sum of memory and swap.
+        if let Some(both) = number_after("hierarchical_memsw_limit", stat) {
+            return both.saturating_sub(limit + number_after("total_swap", stat).unwrap_or(0));
+        }
+        let left = self.own_dir.ancestors().filter_map(|dir| {
+            let most = number_in(&dir.join("memory.swap.max"), read)?;
+            Some(most.saturating_sub(number_in(&dir.join("memory.swap.current"), read).unwrap_or(0)))
+        });
+        left.min().unwrap_or(u64::MAX)
     }
 }
 
-fn machine_usage(read: Read<'_>) -> Option<HostUsage> {
-    let text = read(MEMINFO.as_ref());
-    let bytes = |name| number_after(name, &text).map(|kib| size(kib << 10));
+/// ZFS shrinks its cache (ARC) on demand, but `MemAvailable` omits it.
+fn reclaimable_zfs_cache(read: Read<'_>) -> Option<u64> {
+    let text = read(ZFS_CACHE.as_ref());
+    // A line has a name, a type and a value.
+    let bytes = |name: &str| -> Option<u64> {
+        text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().nth(1)?.parse().ok()
+    };
+    bytes("size ")?.checked_sub(bytes("c_min ")?)
+}
+
+fn machine_usage(meminfo: &str, also_available: u64) -> Option<HostUsage> {
+    let bytes = |name| number_after(name, meminfo).map(|kib| size(kib << 10));
     let limit = bytes("MemTotal:")?;
-    // The kernel kills no process while it can swap.
-    let used = limit.saturating_sub(bytes("MemAvailable:")?).saturating_sub(bytes("SwapFree:").unwrap_or(0));
+    let used = limit.saturating_sub(bytes("MemAvailable:")?).saturating_sub(size(also_available));
     Some(HostUsage {
         limit,
         used,
@@ -101,12 +147,13 @@ fn groups_in(mount: &str, groups: &str) -> Option<Vec<LimitedGroup>> {
     if group.components().any(|it| it == Component::ParentDir) {
         return None;
     }
-    Some(
-        group
-            .ancestors()
-            .map(|group| LimitedGroup { dir: Path::new(&point).join(group), limit_files })
-            .collect(),
-    )
+    let point = Path::new(&point);
+    let dirs = group.ancestors().map(|it| point.join(it));
+    Some(dirs.map(|dir| LimitedGroup { dir, own_dir: point.join(group), limit_files }).collect())
+}
+
+fn number_in(file: &Path, read: Read<'_>) -> Option<u64> {
+    read(file).trim().parse().ok()
 }
 
 fn number_after(name: &str, text: &str) -> Option<u64> {

@@ -101,6 +101,40 @@ fn the_usage_omits_caches_and_is_that_of_the_fullest_limit() {
 }
 
 #[test]
+fn a_group_counts_its_usable_swap_and_ignores_memory_high() {
+    for (system, file, text, used) in [
+        (V2, "/c/a/memory.high", "100", 3000 - 1024),
+        (V2, "/c/a/memory.swap.max", "300", 2800),
+        (V2, "/c/a/b/memory.swap.max", "0", 3000),
+        (V2, "/proc/sys/vm/swappiness", "0", 3000),
+        (V1, "/c/a/b/memory.swappiness", "60", 2600),
+        (V1, "/c/a/b/memory.swappiness", "0", 3000),
+    ] {
+        let v1 = "total_rss 3000\ntotal_swap 100\nhierarchical_memsw_limit 4500";
+        let read = |path: &Path| match path.to_str().unwrap() {
+            "/proc/self/cgroup" => "4:memory:/a/b\n0::/a/b".into(),
+            "/proc/self/mountinfo" => format!("2 1 0:9 / /c rw - {system}"),
+            "/proc/meminfo" => "SwapFree: 1 kB".into(),
+            "/c/a/memory.max" | "/c/a/memory.limit_in_bytes" => "4000".into(),
+            "/c/a/memory.swap.current" => "100".into(),
+            "/c/a/memory.stat" => String::from(if system == V1 { v1 } else { "anon 3000" }),
+            other => String::from(if other == file { text } else { "" }),
+        };
+        let usage = linux::usage(&linux::limited_groups(&read), &read).unwrap();
+        assert_eq!((usage.limit, usage.used), (4000, used), "{file} is {text}");
+    }
+}
+
+#[test]
+fn the_zfs_cache_counts_only_with_its_minimum() {
+    let read = |path: &Path| match path.to_str().unwrap() {
+        "/proc/meminfo" => String::from("MemTotal: 8 kB\nMemAvailable: 1 kB"),
+        _ => String::from("c_min    4    1000\ndata_size    4    9\nsize    4    6000"),
+    };
+    assert_eq!(linux::usage(&[], &read).unwrap().used, 7168 - 5000);
+}
+
+#[test]
 fn a_shortage_names_the_disk_and_ends() {
     let clock = Arc::new(ManualClock::default());
     let host = OwnHost { groups: Vec::new(), conditions: Conditions::new(clock.clone()) };

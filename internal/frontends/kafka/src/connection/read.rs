@@ -21,6 +21,7 @@ use super::{
 use crate::{
     context::Context,
     dispatch::dispatch,
+    handlers::produce::BATCHES_FROM,
     reply::{Part, Reply, RequestError},
 };
 
@@ -133,7 +134,13 @@ impl<'a> Requests<'a> {
             }
             match self.input.try_take_in_place(len).await? {
                 Some(frame) => frame,
-                None => self.read_whole(len, self.input.records()).await?,
+                None => {
+                    // If `acks` has not arrived yet, that of the previous large request counts.
+                    if let Some(is_zero) = has_acks_zero(self.input.peek(2).await?) {
+                        self.input.is_unacknowledged = is_zero;
+                    }
+                    self.read_whole(len, self.input.records()).await?
+                }
             }
         } else if len <= TINY_BYTES {
             // The request may wait for long, so it must not keep the buffer that reads ahead.
@@ -228,5 +235,36 @@ impl<'a> Requests<'a> {
         answer.extend_from_slice(&authenticated.answer);
         let frame = vec![Part::Bytes(answer.freeze())];
         Ok(Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived: None, request: None }))
+    }
+}
+
+/// Whether the produce request that begins with these bytes has `acks=0`. `None` if they are too few.
+fn has_acks_zero(start: &[u8]) -> Option<bool> {
+    let number_at = |at: usize| start.get(at..at + 2).map(|it| i16::from_be_bytes([it[0], it[1]]));
+    let version = number_at(2)?;
+    let client_id_end = 10 + usize::try_from(number_at(8)?).unwrap_or(0);
+    // No tagged fields, no transactional id, and then `acks`.
+    let expected: &[u8] = if version >= ApiKey::PRODUCE.flexible_from() {
+        &[0, 0, 0, 0]
+    } else if version >= BATCHES_FROM {
+        &[0xff, 0xff, 0, 0]
+    } else {
+        &[0, 0]
+    };
+    Some(start.get(client_id_end..client_id_end + expected.len())? == expected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_acks_zero;
+
+    #[test]
+    fn acks_are_found_in_each_layout() {
+        for (version, before) in [(2, vec![]), (8, vec![0xff, 0xff]), (9, vec![0, 0])] {
+            for (acks, expected) in [(vec![0, 0], Some(true)), (vec![0, 1], Some(false)), (vec![0], None)] {
+                let header = vec![0, 0, 0, version, 0, 0, 0, 7, 0, 1, b'c'];
+                assert_eq!(has_acks_zero(&[header, before.clone(), acks].concat()), expected);
+            }
+        }
     }
 }

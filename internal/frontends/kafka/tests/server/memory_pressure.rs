@@ -58,12 +58,15 @@ fn a_full_host_refuses_large_work_and_serves_the_rest() {
     check_produced(&mut client, &topic, LARGE, 0);
 
     headroom(broker.broker().env()).watch(Box::new(UsedMib(127)));
-    let [mut producer, mut consumer] = [(); 2].map(|()| broker.client());
+    let [mut producer, mut consumer, mut widest] = [(); 3].map(|()| broker.client());
     thread::scope(|scope| {
         scope.spawn(|| {
             assert!(producer.try_call(9, &produce_request(9, &topic, &[(0, large_batch(LARGE, 7))])).is_err())
         });
-        scope.spawn(|| assert!(consumer.call(11, &fetch(PARTITIONS)).responses.is_empty()));
+        scope.spawn(|| assert!(widest.call(11, &fetch(PARTITIONS + 1)).responses.is_empty()));
+        scope.spawn(|| {
+            assert!(consumer.call(11, &fetch(PARTITIONS)).responses[0].partitions[0].records.len() > LARGE)
+        });
         assert!(client.call(11, &fetch(1)).responses[0].partitions[0].records.len() > LARGE);
         let deletion =
             DeleteTopicsRequest { topic_names: vec!["b".into()], timeout_ms: 60_000, ..Default::default() };
@@ -76,6 +79,22 @@ fn a_full_host_refuses_large_work_and_serves_the_rest() {
         check_produced(&mut client, &topic, LARGE, offset);
         assert_eq!(consumer.call(11, &fetch(PARTITIONS)).responses.len(), 1);
     }
+}
+
+#[test]
+fn a_shortage_starves_no_partition_of_a_client_without_a_session() {
+    let broker = TestBroker::in_memory(&[]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "a", 300, &[]);
+    let batches = Vec::from_iter((0..300).map(|partition| (partition, large_batch(SMALL, 7))));
+    client.call(9, &produce_request(9, &topic, &batches));
+    headroom(broker.broker().env()).watch(Box::new(UsedMib(100)));
+    assert!((0..20).any(|_| {
+        let response = client.call(11, &fetch(300));
+        let partitions = &response.responses[0].partitions;
+        assert!(partitions.iter().map(|it| it.partition_index).eq(0..300));
+        partitions[299].records.len() > SMALL
+    }));
 }
 
 /// Such responses once took no memory, so a hundred wide consumers exceeded any budget.

@@ -100,7 +100,7 @@ struct Turns {
     settling: Vec<(Instant, usize)>,
 }
 
-/// Bytes that other work must leave free until this is dropped.
+/// Bytes that other large work must leave free until this is dropped.
 pub(crate) struct Claim(Headroom, usize);
 
 impl Drop for Claim {
@@ -239,7 +239,9 @@ impl Headroom {
         if bytes >= self.room(usage) {
             host.report_shortage(usage);
         }
-        usage.fits(bytes + self.0.claimed.load(Relaxed))
+        // On a small host, one claim can exceed the free memory. It must not stop small work.
+        let claimed = if bytes <= SMALL_WORK_BYTES { 0 } else { self.0.claimed.load(Relaxed) };
+        usage.fits(bytes + claimed)
     }
 }
 

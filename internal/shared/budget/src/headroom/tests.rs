@@ -81,6 +81,13 @@ async fn memory_that_work_has_yet_to_take_is_not_given_twice() {
     assert_eq!(timed(headroom.admit(10 * MIB)).await, (Ok(()), SETTLING_TIME));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_claim_beyond_the_free_memory_does_not_stop_small_work() {
+    let (headroom, _) = with_used(100);
+    let (_claim, ((), waited)) = tokio::join!(headroom.claim(16 * MIB), timed(headroom.delay(1000)));
+    assert_eq!(waited, 2 * PAUSE);
+}
+
 #[test]
 fn small_requests_rarely_measure() {
     let (headroom, host) = with_used(24);

@@ -4,6 +4,7 @@ use ottla_budget::{NoHeadroom, SMALL_WORK_BYTES};
 
 use crate::{
     context::Context,
+    fetch_session::Fetching,
     memory::ResponseMemory,
     reply::{Frame, Part, own_bytes},
 };
@@ -14,10 +15,23 @@ const WORK_BYTES: usize = 600;
 const HEADER_BYTES: usize = 42;
 /// A response may have records of this many partitions even if memory is short.
 pub(super) const FILLED_PARTITIONS_MIN: usize = 256;
+/// A fetch for up to this many partitions is only delayed, so that consumers can drain a backlog on a full host.
+const ORDINARY_PARTITIONS_MAX: usize = 2000;
 
 /// Waits until the host has the memory to read this many partitions.
 pub(super) async fn admit(context: &Context, partitions: usize) -> Result<(), NoHeadroom> {
-    context.memory.headroom.admit(partitions * WORK_BYTES).await
+    let admitted = context.memory.headroom.admit(partitions * WORK_BYTES).await;
+    if partitions <= ORDINARY_PARTITIONS_MAX { Ok(()) } else { admitted }
+}
+
+/// The index of the partition to read first. Without a session, a client may always use the same order. So if the response
+/// could [leave out partitions](is_full), a random start serves them all over time.
+pub(super) fn first_partition(context: &Context, fetching: &Fetching) -> usize {
+    let partitions = fetching.partitions.len();
+    if fetching.session_id() != 0 || !is_full(context, partitions, partitions) {
+        return 0;
+    }
+    context.broker().random().next_u64() as usize % partitions
 }
 
 /// Whether a response that has records for `filled` of its partitions should leave the others to the next request.

@@ -113,7 +113,7 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
     let begun = context.session.with_client(|client| {
         context.sessions.begin(client.principal, &request, call.version >= 13, clock.monotonic())
     });
-    let fetching = match begun {
+    let mut fetching = match begun {
         Ok(fetching) => fetching,
         Err(error_code) => {
             let response = FetchResponse { error_code, ..FetchResponse::default() };
@@ -130,6 +130,8 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
         return frame(call.correlation_id, call.version, &response);
     }
     let readable = Readable::of(call.version);
+    let first = memory::first_partition(&context, &fetching);
+    fetching.partitions.rotate_left(first);
     let mut slots = resolve(&context, &request, &fetching);
     assign_roles(&context, call, &request.rack_id, &fetching, &mut slots).await;
     // A negative value from the client means 0.
@@ -158,6 +160,9 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
         }
         slots.iter_mut().for_each(|slot| slot.stale = slot.log.is_ok());
     }
+    // The response has the order of the request.
+    fetching.partitions.rotate_right(first);
+    slots.rotate_right(first);
     slots.iter().flat_map(|slot| &slot.log).for_each(|log| log.traffic().fetches.add(1));
     for slot in slots.iter().filter(|slot| slot.result.bytes > 0) {
         if let Ok(log) = &slot.log {
@@ -457,8 +462,12 @@ pub(super) fn parts(context: &Context, log: &Arc<dyn Log>, read: Read) -> Vec<Pa
         return Vec::new();
     }
     let reserve = || context.memory.responses.try_reserve(in_memory).map(Rc::new);
-    let reservation =
-        if in_memory > 0 && context.memory.headroom.has_room(in_memory) { reserve() } else { None };
+    // A cluster would download dropped records again. There, `read_limit` ends the fetch instead.
+    let may_keep = || {
+        context.memory.headroom.has_room(in_memory)
+            || context.broker().capabilities().reads_time_max.is_some()
+    };
+    let reservation = if in_memory > 0 && may_keep() { reserve() } else { None };
     let origin = origin(log, read.origin);
     let mut skip = 0;
     let part = |piece: ReadPiece| {
