@@ -3,7 +3,7 @@
 //!
 //! | folder | contents; each imports only those above it |
 //! |---|---|
-//! | `schedule` | the gate, at which background I/O gives way to commits |
+//! | `schedule` | paces background I/O, so that commits do not wait for it |
 //! | `space` | the reserve. `plan.rs` says what happens as the disk fills |
 //! | `wal` | the memory for new batches, the ring of WAL files, and the sealed files with unsorted records |
 //! | `segment` | open segments, and the cache of their files |

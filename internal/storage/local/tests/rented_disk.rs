@@ -2,9 +2,9 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use ottla_storage::Appender;
-use ottla_storage::Disk;
-use ottla_storage_local::{KnownLogs, Options, Sorting};
+use bytes::Bytes;
+use ottla_storage::{Appender, Disk};
+use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
 use ottla_testing_internal::{Image, SimDisk};
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +18,13 @@ fn open(options: &Options) -> (SimDisk, Store) {
     let disk = SimDisk::from_image(image);
     let store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &KnownLogs::default(), options).unwrap();
     (disk, store)
+}
+
+async fn append_to_all(store: &mut Store, logs: &[Arc<LocalLog>], bytes: &Bytes) {
+    store.appender.ready(logs.len() * bytes.len()).await;
+    for ticket in Vec::from_iter(logs.iter().map(|log| store.start(log, bytes.clone()))) {
+        store.finish(ticket).await.unwrap();
+    }
 }
 
 #[test]
@@ -44,6 +51,34 @@ fn checkpoints_of_many_logs_do_not_stall_a_light_load() {
 }
 
 #[test]
+fn a_burst_is_sorted_beside_a_light_load_without_stalling_it() {
+    simulated(async || {
+        let options = Options { arena_bytes: 16 << 20, wal_file_bytes: 1 << 20, ..Options::default() };
+        let (disk, mut store) = open(&options);
+        disk.limit_writes(3000, 30_000_000);
+        let logs = Vec::from_iter((1..=16).map(|id| store.log(id)));
+        let large = batch(&"v".repeat(64_000), 1);
+        for _ in 0..150 {
+            append_to_all(&mut store, &logs, &large).await;
+        }
+        assert!(store.store.sorting_metrics().unsorted_bytes > 80 << 20);
+
+        let mut waits = Vec::new();
+        while store.store.sorting_metrics().unsorted_bytes > 0 {
+            assert!(waits.len() < 10_000, "sorting must end");
+            let began = Instant::now();
+            store.append(&logs[0], batch("v", 1)).await.unwrap();
+            waits.push(began.elapsed());
+            sleep(Duration::from_millis(2)).await;
+        }
+        // The first records still wait behind the burst.
+        let longest = waits[100..].iter().max().unwrap();
+        assert!(*longest < Duration::from_millis(15), "{longest:?}");
+        store.close();
+    });
+}
+
+#[test]
 fn urgent_sorting_slows_producers_down_without_stopping_them() {
     simulated(async || {
         let options = Options {
@@ -64,10 +99,7 @@ fn urgent_sorting_slows_producers_down_without_stopping_them() {
                 disk.slow_down(&Path::new(ROOT).join("logs"), Duration::from_millis(200));
             }
             let began = Instant::now();
-            store.appender.ready(1 << 20).await;
-            for ticket in Vec::from_iter(logs.iter().map(|log| store.start(log, bytes.clone()))) {
-                store.finish(ticket).await.unwrap();
-            }
+            append_to_all(&mut store, &logs, &bytes).await;
             longest = longest.max(began.elapsed());
             sleep(Duration::from_millis(20)).await;
         }

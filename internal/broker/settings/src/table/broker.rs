@@ -706,8 +706,9 @@ pub static BROKER: &[Setting] = &[
     Setting::new("wal.max", Kind::Size, None).valid(Valid::AtLeast(16 * MIB)).doc(
         "The maximum size of the write-ahead log on disk. Its ring of reused files gets up to 1 GiB of this. Sealed \
          files, which keep records unsorted under heavy load, get the rest. With 1 GiB or less, the broker therefore \
-         sorts every record into its segment at once, which lowers the highest throughput. By default, the ring has 5 \
-         % of the file system, from 32 MiB to 1 GiB, and sealed files come on top.",
+         sorts every record into its segment at once, which lowers the highest throughput. A host with less than \
+         512 MiB for the page cache always does so. By default, the ring has 5 % of the file system, from 32 MiB to \
+         1 GiB, and sealed files come on top.",
     ),
     broker("queue.waiting.bytes", Kind::Size, "4294967296").valid(Valid::AtLeast(1)).dynamic().doc("How much the scheduled records and dead letters may take in the database while they wait."),
 ];

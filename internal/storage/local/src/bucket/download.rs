@@ -22,7 +22,7 @@ use ottla_storage_files::{
 use ottla_storage_state::catalog::{CatalogFile, FileId, FileName};
 
 use super::{RemoteFiles, file::RemoteFile, set_modified};
-use crate::{log::Logs, schedule::Backlog, segment::SegmentFiles, space::DiskUsage, wal::sealed};
+use crate::{log::Logs, schedule::Urgency, segment::SegmentFiles, space::DiskUsage, wal::sealed};
 
 const TICK: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -220,10 +220,13 @@ impl Downloader {
         if self.room()? == 0 {
             return Err(ErrorKind::StorageFull.into());
         }
-        let turn = self.files.gate.turn(Backlog::HALF);
+        let is_paced = self.files.scheduler.pace(bytes.len(), Urgency::CATCH_UP);
         file.write_all_at(&[IoSlice::new(bytes)], at)?;
         file.start_writeback(at, bytes.len() as u64)?;
-        Ok(turn.as_ref().map_or(Ok(()), |_| file.wait_writeback(at, bytes.len() as u64))?)
+        if is_paced {
+            file.wait_writeback(at, bytes.len() as u64)?;
+        }
+        Ok(())
     }
 
     /// Lets readers use the local file. Removes it if the remote one was deleted meanwhile.

@@ -48,7 +48,7 @@ pub(crate) use self::{
 use crate::{
     commit::{Control, DurableEnd, WalInbox},
     maintenance::ScrubState,
-    schedule::Backlog,
+    schedule::Urgency,
     segment::SegmentFiles,
     wal::{Pressure, Ring},
     work_queues::{RetentionSchedule, WorkQueues},
@@ -56,7 +56,7 @@ use crate::{
 
 /// How long the checkpointer sleeps if nothing wakes it.
 const TICK: Duration = Duration::from_millis(50);
-/// The same for its helper during a checkpoint.
+/// The same for its helper during a checkpoint that is not paced.
 const GROWTH_TICK: Duration = Duration::from_millis(2);
 /// How long records stay unsynced with `durability = "os"` at most. Linux writes them after this time anyway.
 pub(crate) const WAL_SYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -135,7 +135,7 @@ impl Checkpointer {
         // Sealing takes files out of the ring, and a new log start needs one. Batches that are still queued must not get it.
         let lacks_file = self.is_full_with_sealed_files()
             && self.ring.pressure().disk_full
-            && !self.files.gate.is_saturated();
+            && !self.files.scheduler.is_saturated();
         self.ring.grow(lacks_file.then_some(IoPermission::UseSortingReserve))?;
         let removed = self.queues.removals.take_gone();
         let pressure = self.ring.pressure();
@@ -254,23 +254,25 @@ impl Checkpointer {
     fn checkpoint(&mut self, sequence: u64, now: Duration) -> io::Result<()> {
         let was_release_due = self.files.sealed.is_release_due.swap(false, Ordering::AcqRel);
         let permission = self.is_full_with_sealed_files().then_some(IoPermission::UseSortingReserve);
-        // Syncing many files takes long, and the WAL thread needs new files meanwhile.
+        // Syncing many files takes long, so a helper prepares WAL files and runs the timers meanwhile.
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
-        // The ring grows until the checkpoint is complete, and its zeros cost more than these small writes.
-        let backlog = || ring.backlog().max(Backlog::HIGH);
+
         // If space is short, the sorter waits until this checkpoint has released sealed files.
-        let headroom = if self.files.sealed.space.is_urgent() { 0 } else { ring.headroom() };
+        let headroom = || if self.files.sealed.space.is_urgent() { 0 } else { ring.headroom() };
         let written = thread::scope(|scope| {
             let growing = thread::Builder::new().name("checkpointer".into()).spawn_scoped(scope, || {
                 while !is_done.load(Ordering::Acquire) && !ring.is_stopped() {
                     ring.grow(None)?;
-                    ring.wait(GROWTH_TICK);
+                    let now = self.clock.monotonic();
+                    self.durable_end.save(now, false)?;
+                    self.retention_schedule.run(&self.queues.retention, now);
+                    ring.wait(if self.files.scheduler.paces(Urgency::NONE) { TICK } else { GROWTH_TICK });
                 }
                 Ok(())
             });
             let written = catch_unwind(AssertUnwindSafe(|| {
                 self.writer.seal_before(sequence, permission)?;
-                self.writer.write(sequence, false, headroom, &backlog)
+                self.writer.write(sequence, false, &headroom)
             }));
             is_done.store(true, Ordering::Release);
             ring.wake();
@@ -393,7 +395,7 @@ mod tests {
             (vec![in_use(1), in_use(2)], Vec::new()),
         ));
         let flusher = Flusher {
-            gate: Arc::default(),
+            scheduler: Arc::default(),
             clock: Arc::new(ManualClock::at(0)),
             queues: checkpointer.queues.clone(),
             arena: Arena::new(1 << 20),

@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use crate::wal::Pressure;
 
+/// A checkpoint costs several operations for each changed log. So it waits for one full WAL file for this many logs.
+const LOGS_PER_FILE: u64 = 32;
+/// It waits for at most this many files, because a start replays them.
+const FILES_MAX: u64 = 8;
+
 /// When the next checkpoint is due, and which WAL files it must free.
 #[derive(Default)]
 pub(crate) struct CheckpointSchedule {
@@ -14,6 +19,8 @@ pub(crate) struct CheckpointSchedule {
     /// The checkpoint must free the WAL files before this sequence; `None` if no checkpoint is needed.
     target: Option<u64>,
     last: Duration,
+    /// How many logs the last checkpoint found changed.
+    changed_logs: u64,
     /// No checkpoint is due before this time, unless the ring needs one.
     earliest: Duration,
     /// The time of the last checkpoint if it found the disk full.
@@ -29,7 +36,9 @@ impl CheckpointSchedule {
     /// Requests a checkpoint if the ring needs one, or if `releases_logs` is set.
     pub(super) fn update(&mut self, pressure: &Pressure, releases_logs: bool, now: Duration) {
         let at_limit = pressure.bytes + self.wal_file_bytes > pressure.max_bytes && pressure.spares < 2;
-        let due = pressure.live_bytes > 2 * self.wal_file_bytes && now >= self.earliest;
+        let files = (self.changed_logs / LOGS_PER_FILE).min(FILES_MAX);
+        let bytes = (files * self.wal_file_bytes).min(pressure.max_bytes / 4).max(2 * self.wal_file_bytes);
+        let due = pressure.live_bytes > bytes && now >= self.earliest;
         // A large ring must not fill up while the checkpoint is being written.
         let is_half_full = pressure.live_bytes > (pressure.max_bytes / 2).max(32 * self.wal_file_bytes);
         // On a full disk, retention frees space only after it has written a new log start to the WAL. That
@@ -80,6 +89,7 @@ impl CheckpointSchedule {
     /// grows by one interval for each thousand.
     pub(super) fn complete(&mut self, sequence: u64, now: Duration, changed_logs: usize) {
         self.last = now;
+        self.changed_logs = changed_logs as u64;
         self.target.take_if(|target| *target <= sequence);
         self.earliest = now + self.interval * (changed_logs / 1000).clamp(1, 60) as u32;
     }

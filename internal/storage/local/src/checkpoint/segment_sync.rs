@@ -1,27 +1,29 @@
 //! Makes the segments durable that were written to since the last checkpoint.
 
-use std::io;
+use std::{io, sync::Arc};
 
-use ottla_storage::{DiskFile, SyncError};
-use ottla_storage_files::segment::Part;
+use ottla_records::LogId;
+use ottla_storage::DiskFile;
+use ottla_storage_files::{disk::unless_missing, segment::Part};
 
-use crate::{schedule::Backlog, segment::SegmentFiles, work_queues::Dirty};
+use crate::{
+    schedule::{Job, OPERATION},
+    segment::SegmentFiles,
+    work_queues::Dirty,
+};
 
-/// Up to this many files are synced one by one. For more, one call syncs the whole file system.
+/// Up to this many segments and directories are synced one by one. For more, one call that syncs the whole file system is quicker.
 const SINGLE_SYNCS: usize = 16;
-/// How many segments one turn at the gate writes back. Each has only a few changed pages.
-const SEGMENTS_IN_TURN: usize = 4;
+/// The same while the syncs are paced. That call cannot be paced, and also writes the cached data of other programs.
+const PACED_SINGLE_SYNCS: usize = 1024;
+/// The cost of a sync: it writes metadata, and flushes the disk's cache.
+const SYNC: usize = 2 * OPERATION;
 
 impl Dirty {
-    /// Makes the marked files and directories durable. Producers may write `headroom` bytes meanwhile.
-    pub(super) fn sync(
-        &self,
-        files: &SegmentFiles,
-        headroom: u64,
-        backlog: &dyn Fn() -> Backlog,
-    ) -> io::Result<()> {
+    /// Makes the marked files and directories durable, before producers have used up the `headroom`.
+    pub(super) fn sync(&self, files: &SegmentFiles, headroom: &dyn Fn() -> u64) -> io::Result<()> {
         // The system may have reported a failed write-back to the flusher. A sync does not report it again.
-        let synced = self.sync_files(files, headroom, backlog).and_then(|()| files.writeback().check());
+        let synced = self.sync_files(files, headroom).and_then(|()| files.writeback().check());
         if synced.is_err() {
             // The file system also reports the failure, once. Read that now, or it stops the next run.
             let _ = files.disk().sync_fs(files.root());
@@ -29,87 +31,98 @@ impl Dirty {
         synced
     }
 
-    fn sync_files(
-        &self,
-        files: &SegmentFiles,
-        headroom: u64,
-        backlog: &dyn Fn() -> Backlog,
-    ) -> io::Result<()> {
-        if self.segments.len() + self.dirs.len() > SINGLE_SYNCS {
-            self.write_back(files, headroom, backlog);
-            let synced = files.disk().sync_fs(files.root());
-            if !matches!(synced, Ok(false)) {
-                // Linux before 5.8 reports no failed write-back here, and later versions report only those
-                // since the start. Each file reports its own failures, whatever the range. A range of one
-                // byte avoids waiting for what the flusher is writing now. The other indexes are only hints.
-                let written = self.for_each_file(files, &[Part::Log, Part::TxnIndex], backlog, |file| {
-                    file.wait_writeback(0, 1)
-                });
-                return synced.map_err(io::Error::from).and(written);
+    fn sync_files(&self, files: &SegmentFiles, headroom: &dyn Fn() -> u64) -> io::Result<()> {
+        let count = self.segments.len() + self.dirs.len();
+        let file_count = self.segments.len() * Part::ALWAYS.len();
+        let syncs = if count <= PACED_SINGLE_SYNCS { file_count + self.dirs.len() } else { 0 };
+        let mut job = files.scheduler.job(file_count * OPERATION + syncs * SYNC, headroom);
+        if count > SINGLE_SYNCS {
+            self.write_back(files, &mut job);
+            if syncs > 0 && self.sync_singly(files, &mut || job.pace(SYNC))?
+                || self.sync_file_system(files)?
+            {
+                return Ok(());
             }
         }
-        self.for_each_file(files, &Part::ALL, backlog, |file| file.sync())?;
+        let mut pace = || {
+            job.pace(SYNC);
+            true
+        };
+        self.sync_singly(files, &mut pace).map(drop)
+    }
+
+    /// Writes the cached pages of the files while that is paced. One commit of the file system's journal then serves all their syncs.
+    fn write_back(&self, files: &SegmentFiles, job: &mut Job<'_>) {
+        for (log, file) in self.open(files, &Part::ALWAYS).flatten().take_while(|_| job.pace(OPERATION)) {
+            for write in [<dyn DiskFile>::start_writeback, <dyn DiskFile>::wait_writeback] {
+                // The check after the sync reports a failure.
+                let _ = files.writeback().run(log, || write(file.as_ref(), 0, u32::MAX.into()));
+            }
+        }
+    }
+
+    /// Syncs one file after the other while `goes_on` allows it. Returns whether all are synced.
+    ///
+    /// It continues after an error: Linux keeps the failed write-back of a file until somebody reads it, so each skipped file could stop another run.
+    fn sync_singly(&self, files: &SegmentFiles, goes_on: &mut dyn FnMut() -> bool) -> io::Result<bool> {
+        let mut result = Ok(());
+        for opened in self.open(files, &Part::ALL) {
+            if result.is_ok() && !goes_on() {
+                return Ok(false);
+            }
+            result = result.and(opened.and_then(|(log, file)| files.writeback().run(log, || file.sync())));
+        }
+        result?;
         for log in &self.dirs {
-            let _turn = files.gate.turn(backlog());
+            if !goes_on() {
+                return Ok(false);
+            }
             match files.disk().sync_dir(&files.dir(*log)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 done => done?,
             }
         }
-        if self.root { Ok(files.disk().sync_dir(files.root())?) } else { Ok(()) }
-    }
-
-    /// Writes the cached pages of the files in turns, so that the sync of the file system has little left to do.
-    fn write_back(&self, files: &SegmentFiles, headroom: u64, backlog: &dyn Fn() -> Backlog) {
-        let mut spread = files.gate.spread(self.segments.len(), headroom);
-        for some in Vec::from_iter(&self.segments).chunks(SEGMENTS_IN_TURN) {
-            let is_spread = some.iter().all(|_| spread.wait(backlog()));
-            let turn = files.gate.turn(backlog());
-            if turn.is_none() && !is_spread {
-                continue;
-            }
-            for write in [<dyn DiskFile>::start_writeback, <dyn DiskFile>::wait_writeback] {
-                for &&(log, base) in some {
-                    for file in Part::ALWAYS.into_iter().flat_map(|part| files.get(log, base, part)) {
-                        // The check after the sync reports a failure.
-                        let _ = files.writeback().run(log, || write(file.as_ref(), 0, u32::MAX.into()));
-                    }
-                }
-            }
+        if self.root {
+            files.disk().sync_dir(files.root())?;
         }
+        Ok(true)
     }
 
-    /// Calls `act` with these files of each segment that was written to, and returns the first error. Skips
-    /// files that retention or a deletion has removed. Continues after an error: Linux keeps the failed
-    /// write-back of a file until somebody reads it, so each skipped file could stop another run.
-    fn for_each_file(
+    /// Returns `false` if the file system has no such sync.
+    fn sync_file_system(&self, files: &SegmentFiles) -> io::Result<bool> {
+        let mut result = match files.disk().sync_fs(files.root()) {
+            Ok(false) => return Ok(false),
+            synced => synced.map(drop).map_err(io::Error::from),
+        };
+        // Linux before 5.8 reports no failed write-back here, and later versions report only those
+        // since the start. Each file reports its own failures, whatever the range. A range of one
+        // byte avoids waiting for what the flusher is writing now. The other indexes are only hints.
+        for opened in self.open(files, &[Part::Log, Part::TxnIndex]) {
+            result = result
+                .and(opened.and_then(|(log, file)| files.writeback().run(log, || file.wait_writeback(0, 1))));
+        }
+        result.map(|()| true)
+    }
+
+    /// These files of each segment that was written to, except those that retention or a deletion has removed.
+    fn open(
         &self,
         files: &SegmentFiles,
         parts: &[Part],
-        backlog: &dyn Fn() -> Backlog,
-        act: impl Fn(&dyn DiskFile) -> Result<(), SyncError>,
-    ) -> io::Result<()> {
-        let mut result = Ok(());
-        for (log, base) in &self.segments {
-            for part in parts {
-                let _turn = files.gate.turn(backlog());
-                let done = match files.get(*log, *base, *part) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                    Err(error) => Err(error),
-                    Ok(file) => files.writeback().run(*log, || act(file.as_ref())),
-                };
-                result = result.and(done);
-            }
-        }
-        result
+    ) -> impl Iterator<Item = io::Result<(LogId, Arc<dyn DiskFile>)>> {
+        self.segments.iter().flat_map(move |&(log, base)| {
+            parts.iter().filter_map(move |part| {
+                unless_missing(files.get(log, base, *part).map(|file| (log, file))).transpose()
+            })
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::HashSet, num::NonZeroUsize, path::Path, sync::Arc};
+    use std::{collections::HashSet, num::NonZeroUsize, path::Path};
 
-    use ottla_records::{LogId, Offset, TimestampMs};
+    use ottla_records::{Offset, TimestampMs};
     use ottla_storage::{Disk, LogSettings};
     use ottla_storage_files::segment::ActiveSegment;
     use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
@@ -140,7 +153,7 @@ mod tests {
         let (log, base) = (LogId(1), Offset(0));
         files.create(log, base).unwrap();
         let dirty = Dirty { segments: HashSet::from([(log, base)]), ..Dirty::default() };
-        dirty.sync(&files, 0, &|| Backlog::NONE).unwrap();
+        dirty.sync(&files, &|| 0).unwrap();
         let mut writer = SegmentWriter::new(files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
         let readers = Arc::new(Readers::new(
             files.clone(),
@@ -158,14 +171,14 @@ mod tests {
             appended_at: TimestampMs(1),
             bytes,
         };
-        let (active, mode) = (ActiveSegment::empty(base), WriteMode { is_awaited: true, has_turn: false });
+        let (active, mode) = (ActiveSegment::empty(base), WriteMode { is_awaited: true, is_paced: false });
         // The first call starts the write-back, the second one waits for it.
         failing.fail_after(1);
         writer
             .append(&written, &active, &LogSettings::default(), &[batch], mode, &mut Default::default())
             .unwrap_err();
         files.get(log, base, Part::Log).unwrap().sync().expect("the system reports it once");
-        dirty.sync(&files, 0, &|| Backlog::NONE).unwrap_err();
+        dirty.sync(&files, &|| 0).unwrap_err();
     }
 
     /// Many files are synced by one call for the whole file system, which does not report every failure.
@@ -175,11 +188,11 @@ mod tests {
         let failing = FailingDisk::new(Arc::new(disk), Failure::UnsyncedAsFull, u64::MAX);
         let files = files_on(Arc::new(failing.clone()));
         let dirty = create_segments(&files, SINGLE_SYNCS + 1);
-        dirty.sync(&files, 0, &|| Backlog::NONE).unwrap();
+        dirty.sync(&files, &|| 0).unwrap();
         // The sync of the file system succeeds, and a file checked after it has an error.
         for file in [1, dirty.segments.len() as u64] {
             failing.fail_after(file);
-            dirty.sync(&files, 0, &|| Backlog::NONE).unwrap_err();
+            dirty.sync(&files, &|| 0).unwrap_err();
         }
     }
 
@@ -188,8 +201,24 @@ mod tests {
     fn a_checkpoint_of_many_files_syncs_the_file_system_of_the_logs() {
         let disk = WriteErrors::new(Arc::new(SimDisk::recording(Path::new(ROOT))));
         let files = files_on(Arc::new(disk.clone()));
-        create_segments(&files, SINGLE_SYNCS + 1).sync(&files, 0, &|| Backlog::NONE).unwrap();
+        create_segments(&files, SINGLE_SYNCS + 1).sync(&files, &|| 0).unwrap();
         assert_eq!(disk.synced(), [Path::new(ROOT).join("logs")]);
+    }
+
+    #[test]
+    fn a_paced_checkpoint_syncs_only_its_own_files() {
+        let watched = WriteErrors::new(Arc::new(SimDisk::recording(Path::new(ROOT))));
+        let files = files_on(Arc::new(watched.clone()));
+        let dirty = create_segments(&files, SINGLE_SYNCS + 1);
+        let _commit = files.scheduler.begin_commit(1);
+        drop(files.scheduler.begin_commit(1 << 20));
+        dirty.sync(&files, &|| 1 << 10).unwrap();
+        assert!(watched.synced().is_empty());
+        for (log, base) in &dirty.segments {
+            watched.add(files.path(*log, *base, Part::Log));
+        }
+        dirty.sync(&files, &|| 1 << 10).unwrap_err();
+        assert_eq!(watched.unseen(), 0);
     }
 
     /// An error that nobody has read stops the first checkpoint of the next run.
@@ -203,9 +232,9 @@ mod tests {
                 disk.add(files.path(*log, *base, Part::Log));
             }
             disk.add(files.root().to_path_buf());
-            dirty.sync(&files, 0, &|| Backlog::NONE).unwrap_err();
+            dirty.sync(&files, &|| 0).unwrap_err();
             assert_eq!(disk.unseen(), 0);
-            dirty.sync(&files_on(Arc::new(disk)), 0, &|| Backlog::NONE).unwrap();
+            dirty.sync(&files_on(Arc::new(disk)), &|| 0).unwrap();
         }
     }
 

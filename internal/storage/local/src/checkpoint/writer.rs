@@ -12,7 +12,6 @@ use ottla_storage_files::{
 use crate::{
     commit::{SLICE, WalInbox},
     log::{LocalLog, Logs},
-    schedule::Backlog,
     segment::SegmentFiles,
     work_queues::{Dirty, WorkQueues},
 };
@@ -41,7 +40,7 @@ impl CheckpointWriter {
         let mut logs = self.logs.all();
         logs.retain(|log| log.view(|view| !view.tail.is_empty()));
         self.unsaved.logs.extend(logs.into_iter().map(|log| (log.id(), log)));
-        self.write(replay_from, true, 0, &|| Backlog::URGENT)
+        self.write(replay_from, true, &|| 0)
     }
 
     /// Syncs what was written to segments, and records their lengths. Replay will begin with the WAL file
@@ -50,8 +49,7 @@ impl CheckpointWriter {
         &mut self,
         replay_from: u64,
         clean: bool,
-        headroom: u64,
-        backlog: &dyn Fn() -> Backlog,
+        headroom: &dyn Fn() -> u64,
     ) -> io::Result<()> {
         let unsaved = &mut self.unsaved;
         unsaved.merge(self.queues.checkpoint.take_dirty());
@@ -68,7 +66,7 @@ impl CheckpointWriter {
         unsaved.segments.extend(later.segments.iter().copied());
         unsaved.dirs.extend(later.dirs.iter().copied());
         unsaved.root |= later.root;
-        let synced = unsaved.sync(&self.files, headroom, backlog);
+        let synced = unsaved.sync(&self.files, headroom);
         unsaved.logs.extend(later.logs.iter().map(|(id, log)| (*id, log.clone())));
         synced?;
         self.changed_logs = changed.len();

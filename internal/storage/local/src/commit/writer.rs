@@ -30,7 +30,7 @@ use super::{
     spacing::Spacing,
 };
 use crate::{
-    schedule::Gate,
+    schedule::Scheduler,
     wal::{Arena, NoSpace, Piece, Ring},
     work_queues::WorkQueues,
 };
@@ -48,7 +48,7 @@ pub(crate) struct WalWriter {
     pub(crate) arena: Arena,
     /// The buffer for the first blocks of a record.
     pub(crate) head: Piece,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) scheduler: Arc<Scheduler>,
     pub(crate) time: Arc<TimeJudge>,
     pub(crate) queues: Arc<WorkQueues>,
     pub(crate) faults: Faults,
@@ -132,7 +132,7 @@ impl WalWriter {
         let active = self.active.as_mut().expect("a commit begins only when it fits into a file");
         let (file, must_sync) = (active.file.clone(), commit.must_sync());
         let record = commit.encode(&file.header, self.next_lsn, &mut self.head);
-        let running = self.gate.begin_commit(record.iter().map(|part| part.len()).sum());
+        let running = self.scheduler.begin_commit(record.iter().map(|part| part.len()).sum());
         let began = self.time.monotonic();
         let written =
             active.append(&record).and_then(|at| if must_sync { active.sync().map(|()| at) } else { Ok(at) });

@@ -10,7 +10,7 @@ use ottla_storage::Log;
 use ottla_storage_files::segment::{ActiveSegment, Part};
 
 use super::{run_writer::RunWriter, writer::WriteMode};
-use crate::{log::LocalLog, schedule::Backlog, segment::UnflushedBatch};
+use crate::{log::LocalLog, schedule::Urgency, segment::UnflushedBatch};
 
 /// Whether a log takes runs. The run of a postponed log would have to wait until all its earlier records are sorted.
 pub(crate) fn can_bypass(log: &LocalLog) -> bool {
@@ -26,14 +26,14 @@ impl RunWriter {
         log: &Arc<LocalLog>,
         batches: &[UnflushedBatch<'_>],
     ) -> io::Result<Option<(usize, ActiveSegment)>> {
-        let _commit = self.files.gate.begin_commit(batches.iter().map(|batch| batch.bytes.len()).sum());
-        self.flush_log(log, 0, &|| Backlog::URGENT)?;
+        let _commit = self.files.scheduler.begin_commit(batches.iter().map(|batch| batch.bytes.len()).sum());
+        self.flush_log(log, 0, &|| Urgency::Now)?;
         let mut writing = log.write_lock();
         let Some(first) = batches.first().filter(|_| can_bypass(log)) else { return Ok(None) };
         let settings = self.settings(log);
         let active = self.segment_for(log, &settings, first, &mut writing)?;
         // These batches never enter the tail, so waiting consumers need them in the page cache.
-        let mode = WriteMode { is_awaited: log.is_recently_read() || log.watchers() != 0, has_turn: false };
+        let mode = WriteMode { is_awaited: log.is_recently_read() || log.watchers() != 0, is_paced: false };
         let (count, reached) = self.writer.append(log, &active, &settings, batches, mode, &mut writing)?;
         self.queues.checkpoint.mark_written(log.id(), active.base);
         self.sync(log, active.base)?;

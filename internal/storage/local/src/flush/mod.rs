@@ -44,7 +44,7 @@ pub(crate) use self::{
 use crate::{
     log::{LocalLog, TAIL_ENTRY_COST, TailEntry},
     options::Sorting,
-    schedule::{Backlog, Gate},
+    schedule::{OPERATION, Scheduler, Urgency},
     wal::{Arena, Ring},
     work_queues::WorkQueues,
 };
@@ -53,7 +53,7 @@ use crate::{
 const WAKE_RUNS: usize = 2;
 /// How long the flusher sleeps if nothing wakes it. This is also the interval at which it trims padding.
 const IDLE: Duration = Duration::from_millis(500);
-/// The interval of trimming while the gate is closed. A trim reads and rewrites a block, which is wasted if the next run follows soon.
+/// The interval of trimming while background work is paced. A trim reads and rewrites a block, which is wasted if the next run follows soon.
 const BUSY_TRIM_INTERVAL: Duration = Duration::from_secs(3);
 /// A log with larger batches is not postponed, because they can bypass the WAL.
 const POSTPONED_BATCH_MAX: usize = 128 << 10;
@@ -63,14 +63,14 @@ pub(crate) struct Flusher {
     pub(crate) queues: Arc<WorkQueues>,
     pub(crate) arena: Arena,
     pub(crate) ring: Arc<Ring>,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) scheduler: Arc<Scheduler>,
     pub(crate) faults: Faults,
     pub(crate) clock: Arc<dyn Clock>,
     /// How long the flusher pauses when the disk is full.
     pub(crate) full_disk_pause: Duration,
     /// A log with this many unflushed bytes is flushed at once.
     pub(crate) run_bytes: usize,
-    /// Each writer serves its own share of the logs. They run in parallel while the gate is open.
+    /// Each writer serves its own share of the logs. They run in parallel unless they are paced.
     pub(crate) writers: Vec<RunWriter>,
     pub(crate) sorter: Sorter,
 }
@@ -91,7 +91,7 @@ impl Flusher {
         let mut unflushed = Unflushed::new();
         let mut trimmed_at = self.clock.monotonic();
         while let Some((before, new_bytes)) = self.wait(&mut unflushed) {
-            let interval = if self.gate.is_open(Backlog::NONE) { IDLE } else { BUSY_TRIM_INTERVAL };
+            let interval = if self.scheduler.paces(Urgency::NONE) { BUSY_TRIM_INTERVAL } else { IDLE };
             if self.clock.monotonic() >= trimmed_at + interval {
                 self.trim_padded(false);
                 trimmed_at = self.clock.monotonic();
@@ -121,7 +121,10 @@ impl Flusher {
 
     fn trim_padded(&self, all: bool) {
         if let Some(writer) = self.writers.first() {
-            writer.trim_padded(all, self.headroom(0), &|| backlog(&self.arena, &self.ring, 0));
+            // The next flush must begin in time.
+            let for_flush = self.arena.limit() as u64 / 4;
+            let headroom = self.headroom(0);
+            writer.trim_padded(all, &|| headroom().saturating_sub(for_flush));
         }
     }
 
@@ -200,19 +203,19 @@ impl Flusher {
         Ok(())
     }
 
-    /// How many bytes producers may write during a job of the flusher: half of those that would make its backlog urgent.
-    fn headroom(&self, entries: usize) -> u64 {
-        if self.sorter.is_awaited() {
-            return 0;
+    /// A function that returns how many bytes producers can write before they come close to waiting for memory, or for a WAL file.
+    fn headroom(&self, entries: usize) -> impl Fn() -> u64 + use<> {
+        let (arena, ring, is_sorter_awaited) =
+            (self.arena.clone(), self.ring.clone(), self.sorter.is_awaited());
+        move || {
+            let in_arena = (arena.limit() / 4 * 3).saturating_sub(arena.held() + entries * TAIL_ENTRY_COST);
+            if is_sorter_awaited { 0 } else { ring.headroom().min(in_arena as u64) }
         }
-        let in_arena =
-            (self.arena.limit() / 4 * 3).saturating_sub(self.arena.held() + entries * TAIL_ENTRY_COST);
-        self.ring.headroom().min(in_arena as u64 / 2)
     }
 
     fn lacks_memory(&self, entries: usize) -> bool {
-        // Logs share the arena's blocks, so memory returns only after all are flushed. That takes longer at a closed gate.
-        let eighths = if self.gate.is_open(Backlog::NONE) { 4 } else { 3 };
+        // Logs share the arena's blocks, so memory returns only after all are flushed. That takes longer while it is paced.
+        let eighths = if self.scheduler.paces(Urgency::NONE) { 3 } else { 4 };
         self.arena.held() + entries * TAIL_ENTRY_COST > self.arena.limit() / 8 * eighths
     }
 
@@ -273,23 +276,21 @@ impl Flusher {
         }
     }
 
-    /// Flushes these logs one by one through the gate, or with all writers once it is open. All tails together have this many `entries`.
+    /// Flushes these logs one by one while that is paced, and otherwise with all writers. All tails together have this many `entries`.
     fn flush_all(&mut self, mut due: Vec<Due>, entries: usize) -> io::Result<()> {
-        let backlog = || backlog(&self.arena, &self.ring, entries);
-        let mut spread = self.gate.spread(due.len(), self.headroom(entries));
-        while let Some((log, keep)) = due.pop_if(|_| spread.wait(backlog()) || !self.gate.is_open(backlog()))
+        let cost = |log: &LocalLog| log.view(|view| view.tail_bytes).max(OPERATION);
+        let mut costs = Vec::from_iter(due.iter().map(|(log, _)| cost(log)));
+        let headroom = self.headroom(entries);
+        let mut job = self.scheduler.job(costs.iter().sum(), &headroom);
+        while job.is_paced()
+            && let Some(((log, keep), cost)) = due.pop().zip(costs.pop())
         {
             let writer = writer_of(&log, self.writers.len());
-            self.writers[writer].flush_log(&log, keep, &backlog)?;
+            self.writers[writer].flush_log(&log, keep, &|| job.urgency())?;
+            job.advance(cost);
         }
         flush_in_parallel(&mut self.writers, due)
     }
-}
-
-/// How close producers are to waiting for memory, or for a WAL file.
-fn backlog(arena: &Arena, ring: &Ring, entries: usize) -> Backlog {
-    let (waiting, limit) = ((arena.held() + entries * TAIL_ENTRY_COST) as u64, arena.limit() as u64);
-    Backlog::of(waiting, limit / 4..limit * 3 / 4).max(ring.backlog())
 }
 
 /// Divides these logs among the writers, which run in parallel. If there are several errors, returns a fatal
@@ -301,7 +302,7 @@ fn flush_in_parallel(writers: &mut [RunWriter], due: Vec<Due>) -> io::Result<()>
     }
     let mut work: Vec<_> = writers.iter_mut().zip(shares).filter(|(_, share)| !share.is_empty()).collect();
     let flush = |writer: &mut RunWriter, share: &[Due]| {
-        share.iter().try_for_each(|(log, keep)| writer.flush_log(log, *keep, &|| Backlog::URGENT))
+        share.iter().try_for_each(|(log, keep)| writer.flush_log(log, *keep, &|| Urgency::Now))
     };
     let Some((writer, share)) = work.pop() else { return Ok(()) };
     thread::scope(|scope| {
@@ -400,7 +401,7 @@ mod tests {
             let entry = TailEntry { base: Offset(base), next: Offset(base + 1), ..first.clone() };
             log.state.append(entry, &header, None, TimestampMs::NONE);
         }
-        writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap();
+        writer.flush_log(&log, 0, &|| Urgency::NONE).unwrap();
         // The new segment takes a little.
         assert!(log.memory().state < before + 1024, "{:?}", log.memory());
     }
@@ -415,7 +416,7 @@ mod tests {
         let queues = writer.queues.clone();
         disk.hold_writes(&root.join("1"));
         thread::scope(|scope| {
-            let run = scope.spawn(|| writer.flush_log(&log, 0, &|| Backlog::NONE));
+            let run = scope.spawn(|| writer.flush_log(&log, 0, &|| Urgency::NONE));
             while !disk.holds_a_write() {
                 thread::yield_now();
             }
@@ -441,7 +442,7 @@ mod tests {
         let (tell, seen_empty) = mpsc::channel();
         disk.hold_writes(&root.join("1"));
         thread::scope(|scope| {
-            scope.spawn(|| writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap());
+            scope.spawn(|| writer.flush_log(&log, 0, &|| Urgency::NONE).unwrap());
             while !disk.holds_a_write() {
                 thread::yield_now();
             }
@@ -501,7 +502,7 @@ mod tests {
         let disk = SimDisk::recording(root);
         disk.create_dir(&root.join("1")).unwrap();
         let (log, mut writer) = log_with_a_batch(&disk, root, LOG);
-        writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap();
+        writer.flush_log(&log, 0, &|| Urgency::NONE).unwrap();
         let dirty = writer.queues.checkpoint.take_dirty();
         assert!(dirty.root && dirty.dirs.contains(&LOG));
     }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     log::{LocalLog, LogView, Padding, UnsortedRest, WriteLock, note_flushed_damage},
-    schedule::{Backlog, Turn},
+    schedule::{OPERATION, Urgency},
     segment::{SegmentFiles, UnflushedBatch, needs_new_segment},
     work_queues::WorkQueues,
 };
@@ -58,12 +58,12 @@ impl RunWriter {
         &mut self,
         log: &Arc<LocalLog>,
         keep: usize,
-        backlog: &dyn Fn() -> Backlog,
+        urgency: &dyn Fn() -> Urgency,
     ) -> io::Result<()> {
         // Later batches wait for the next call. Otherwise a busy log would keep the others waiting.
         let (end, is_awaited) = (log.bounds().high_watermark, log.is_recently_read());
         let has_more = |view: &LogView| view.flushed_end < end && view.unflushed_bytes() >= keep as u64;
-        while self.flush_run(log, &has_more, u64::MAX, is_awaited, backlog)? > 0 {}
+        while self.flush_run(log, &has_more, u64::MAX, is_awaited, urgency)? > 0 {}
         Ok(())
     }
 
@@ -72,35 +72,37 @@ impl RunWriter {
         &mut self,
         log: &Arc<LocalLog>,
         before_file: u64,
-        backlog: Backlog,
+        urgency: Urgency,
     ) -> io::Result<usize> {
         let has_more = |view: &LogView| view.unsorted.is_some_and(|it| it.first_file < before_file);
-        self.flush_run(log, &has_more, before_file, false, &|| backlog)
+        self.flush_run(log, &has_more, before_file, false, &|| urgency)
     }
 
-    /// Writes the next run of a log in one turn, and returns its length.
+    /// Writes the next run of a log, and returns its length.
     fn flush_run(
         &mut self,
         log: &Arc<LocalLog>,
         has_more: &dyn Fn(&LogView) -> bool,
         before_file: u64,
         is_awaited: bool,
-        backlog: &dyn Fn() -> Backlog,
+        urgency: &dyn Fn() -> Urgency,
     ) -> io::Result<usize> {
-        let gate = self.files.gate.clone();
-        let turn = if log.view(has_more) { gate.turn(backlog()) } else { None };
-        let mode = WriteMode { is_awaited, has_turn: turn.is_some() };
+        let piece = self.files.scheduler.piece_bytes();
+        let waiting = || log.view(|view| has_more(view).then(|| view.unflushed_bytes()));
+        let is_paced = waiting()
+            .is_some_and(|bytes| self.files.scheduler.pace(bytes.min(piece as u64) as usize, urgency()));
+        let mode = WriteMode { is_awaited, is_paced };
         let mut writing = log.write_lock();
         if log.is_deleted() {
             log.state.delete();
         }
-        let Some(waiting) = log.view(|view| has_more(view).then(|| view.unflushed_bytes())) else {
+        let Some(waiting) = waiting() else {
             return Ok(0);
         };
         let run_bytes = if is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
         // A short remainder would cost an operation of its own. A write also repeats up to a block.
-        let piece = turn.as_ref().map(Turn::bytes).filter(|piece| waiting > (piece + piece / 2) as u64);
-        let max_bytes = piece.map_or(run_bytes, |piece| run_bytes.min(piece - BLOCK));
+        let is_split = is_paced && waiting > (piece + piece / 2) as u64;
+        let max_bytes = if is_split { run_bytes.min(piece - BLOCK) } else { run_bytes };
         let (files, queues) = (&*self.files, &*self.queues);
         let run = RunSource { writing: &writing, files, queues, log, max_bytes, max_batches: RUN_BATCHES }
             .read(before_file)?;
@@ -156,11 +158,10 @@ impl RunWriter {
     }
 
     /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.
-    pub(crate) fn trim_padded(&self, all: bool, headroom: u64, backlog: &dyn Fn() -> Backlog) {
+    pub(crate) fn trim_padded(&self, all: bool, headroom: &dyn Fn() -> u64) {
         let logs = self.writer.padded.all();
-        let mut spread = self.files.gate.spread(logs.len(), headroom);
+        let mut job = self.files.scheduler.job(logs.len() * OPERATION, headroom);
         for log in logs {
-            let turn = self.files.gate.turn(backlog());
             let Some(mut writing) = (if all { Some(log.write_lock()) } else { log.try_write_lock() }) else {
                 continue;
             };
@@ -169,8 +170,8 @@ impl RunWriter {
             }
             self.trim(&log, &mut writing);
             self.writer.padded.remove(log.id());
-            drop((writing, turn));
-            spread.wait(backlog());
+            drop(writing);
+            job.pace(OPERATION);
         }
     }
 

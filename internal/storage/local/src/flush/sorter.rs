@@ -24,7 +24,7 @@ use super::{
 use crate::{
     log::{LocalLog, load},
     options::Sorting,
-    schedule::Backlog,
+    schedule::Urgency,
     segment::SegmentFiles,
     space::{DiskUsage, sorting_reserve_bytes},
     wal::{Arena, Ring},
@@ -33,10 +33,6 @@ use crate::{
 /// The files of a window. More would give longer runs, but would not fit into the page cache of a small server.
 const WINDOW_FILES: usize = 16;
 
-/// With time for it, sorting tries to read or write this many bytes for each new one. It is then twice as fast as the producers.
-const WANTED_FACTOR: u64 = 4;
-/// The pauses at the gate shrink while it falls behind that rate by up to this many bytes.
-const LAG_MAX: u64 = 32 << 20;
 /// The flusher returns to its other work after this many bytes of debt.
 const PAYMENT_BYTES: usize = 1 << 20;
 
@@ -55,8 +51,7 @@ pub(crate) struct Sorter {
     pub(super) decision: Decision,
     /// How many bytes it must read or write to keep the rate of the decision.
     debt: i64,
-    /// By how many bytes it is behind its wanted rate.
-    lag: u64,
+
     /// The oldest needed file, and the number of logs with unsorted records. Files may become free when these change.
     needed: (u64, usize),
     /// The newest sealed file, if no log needed any at the last measurement.
@@ -108,22 +103,8 @@ impl Sorter {
         random: Arc<dyn Random>,
         policy: Policy,
     ) -> Self {
-        let (load, is_stale, decision, debt, lag, needed, unneeded, window) = Default::default();
-        Self {
-            files,
-            ring,
-            arena,
-            random,
-            policy,
-            load,
-            is_stale,
-            decision,
-            debt,
-            lag,
-            needed,
-            unneeded,
-            window,
-        }
+        let (load, is_stale, decision, debt, needed, unneeded, window) = Default::default();
+        Self { files, ring, arena, random, policy, load, is_stale, decision, debt, needed, unneeded, window }
     }
 
     /// Renews the decision after producers have written `new_bytes`.
@@ -135,7 +116,7 @@ impl Sorter {
             self.ring.set_single_use(self.decision.postpones || load.files > 0);
             self.load = load;
         }
-        self.lag = (self.lag + new_bytes as u64 * WANTED_FACTOR).min(LAG_MAX - 1);
+
         self.debt = match self.decision.percent {
             0 => 0,
             percent => self.debt + (new_bytes as u64 * percent / 100).cast_signed(),
@@ -167,7 +148,7 @@ impl Sorter {
             .map(|file| file.len)
             .sum::<u64>()
             .div_ceil(self.policy.file_len.max(1));
-        load.is_saturated = self.files.gate.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
+        load.is_saturated = self.files.scheduler.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
         load.has_reached_max = self.policy.has_reached_max(&load, &self.load);
         self.measure_space(&mut load, &list);
         Some(load)
@@ -212,7 +193,6 @@ impl Sorter {
 
     /// Counts bytes that were read or written. While the debt is large, producers may add three quarters of them as new debt.
     fn pay(&mut self, bytes: usize) {
-        self.lag = self.lag.saturating_sub(bytes as u64);
         self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };
         let new_debt = bytes * 3 / 4;
         let new_bytes = (new_debt * 100).checked_div(self.decision.percent as usize);
@@ -249,16 +229,15 @@ impl Sorter {
             self.debt = 0;
             return Ok(false);
         }
+        let urgency = if percent == Decision::URGENT { Urgency::AWAITED } else { Urgency::CATCH_UP };
         let mut paid = 0;
         while let Some(log) = self.window.logs.last().cloned() {
-            let least = if percent == Decision::URGENT { Backlog::HIGH } else { Backlog::HALF };
-            let backlog = Backlog::of(self.lag, 0..LAG_MAX).max(least);
-            let bytes = if self.load_piece(backlog) {
+            let bytes = if self.load_piece(urgency) {
                 PIECE
             } else if self.policy.sorts_on_full_disk(&self.load) {
-                writer.with_sorting_reserve(|writer| self.sort_run(&log, writer, backlog))?
+                writer.with_sorting_reserve(|writer| self.sort_run(&log, writer, urgency))?
             } else {
-                self.sort_run(&log, writer, backlog)?
+                self.sort_run(&log, writer, urgency)?
             };
             self.pay(bytes);
             paid += bytes;
@@ -314,14 +293,14 @@ impl Sorter {
     }
 
     /// Returns `false` if the window is loaded.
-    fn load_piece(&mut self, backlog: Backlog) -> bool {
+    fn load_piece(&mut self, urgency: Urgency) -> bool {
         let Window { to_load, loaded, .. } = &mut self.window;
         let Some(file) = to_load.last() else { return false };
-        let (SegmentFiles { gate, sealed, .. }, end) =
+        let (SegmentFiles { scheduler, sealed, .. }, end) =
             (self.files.as_ref(), file.len.min(*loaded + PIECE as u64));
         let read = sealed
             .wal_file(file.sequence)
-            .and_then(|wal| load(gate, backlog, wal.file.as_ref(), &mut iter::once(*loaded..end)));
+            .and_then(|wal| load(scheduler, urgency, wal.file.as_ref(), &mut iter::once(*loaded..end)));
         *loaded = end;
         // If an error matters, the copy meets it again.
         if read.is_err() || end == file.len {
@@ -336,7 +315,7 @@ impl Sorter {
         &mut self,
         log: &Arc<LocalLog>,
         writer: &mut RunWriter,
-        backlog: Backlog,
+        urgency: Urgency,
     ) -> io::Result<usize> {
         if log.view(|view| view.log_start > view.flushed_end) {
             writer.leave_segment(log);
@@ -344,12 +323,12 @@ impl Sorter {
         }
         // A quiet log is sorted at once. Otherwise it would keep the files between its batches.
         let is_quiet = log.view(|view| view.unflushed_bytes() < self.policy.file_len / 512);
-        let bytes = writer.sort_run(log, if is_quiet { u64::MAX } else { self.window.end }, backlog)?;
+        let bytes = writer.sort_run(log, if is_quiet { u64::MAX } else { self.window.end }, urgency)?;
         if bytes == 0 {
             self.window.logs.pop();
             if log.view(|view| view.unsorted.is_none() && view.is_postponed()) && self.may_flush_tails() {
                 let tail_bytes = log.view(|view| view.tail_bytes);
-                writer.flush_log(log, 0, &|| backlog)?;
+                writer.flush_log(log, 0, &|| urgency)?;
                 return Ok(tail_bytes);
             }
         }

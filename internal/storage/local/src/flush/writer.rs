@@ -39,15 +39,15 @@ const WRITEBACK_BYTES: u64 = 64 << 10;
 pub(crate) struct WriteMode {
     /// Whether consumers will probably read it from the segment soon. Then it goes through the page cache.
     pub(crate) is_awaited: bool,
-    /// Whether the writer has a turn at the gate. Then the run must reach the disk before the turn ends.
-    pub(crate) has_turn: bool,
+    /// Whether the scheduler paces the writer. Then the run must reach the disk before the next one begins.
+    pub(crate) is_paced: bool,
 }
 
 /// Writes to active segments. The caller holds the log's write lock.
 pub(crate) struct SegmentWriter {
     pub(super) files: Arc<SegmentFiles>,
     pub(super) padded: Arc<PaddedLogs>,
-    /// Outside a turn, only runs of at least this many bytes go past the page cache.
+    /// Unless the writer is paced, only runs of at least this many bytes go past the page cache.
     direct_min: u64,
     direct: DirectWriter,
     /// Ranges on their way to the disk: log, segment, position, length. This holds no open files, because
@@ -88,7 +88,7 @@ impl SegmentWriter {
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
         let run = Run { log: log.id(), active, batches, end: active.len + bytes };
         // The sync of a checkpoint would write cached runs all at once.
-        let direct_min = if mode.has_turn { self.direct_min / 4 } else { self.direct_min };
+        let direct_min = if mode.is_paced { self.direct_min / 4 } else { self.direct_min };
         let is_direct = !mode.is_awaited
             && bytes >= direct_min
             && self.files.disk().writes_direct()
@@ -125,7 +125,7 @@ impl SegmentWriter {
         file.write_all_at(&Vec::from_iter(batches.iter().map(|batch| IoSlice::new(batch.bytes))), at)?;
         if write_back {
             self.files.writeback().run(log, || file.start_writeback(at, end - at))?;
-            self.wait_for_older((log, base, at, end - at), if mode.has_turn { 0 } else { UNWRITTEN_BYTES })?;
+            self.wait_for_older((log, base, at, end - at), if mode.is_paced { 0 } else { UNWRITTEN_BYTES })?;
         }
         Ok(())
     }

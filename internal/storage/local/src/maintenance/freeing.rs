@@ -14,7 +14,7 @@ use ottla_storage_files::disk::{is_cached, system};
 /// their way to a client (`sendfile`), and the system fills the rest of a partly cut page with zeros. No page
 /// is larger than this.
 const PIECE: u64 = 4 << 20;
-/// Bytes to free in a turn at the gate, if the cut hits no cached page. A discard can take a millisecond for each MiB.
+/// Bytes to free in one paced step, if the cut hits no cached page. A discard can take a millisecond for each MiB.
 const SHORT_PIECE: u64 = 512 << 10;
 /// The most files that may wait, because each holds a descriptor.
 const FILES_MAX: usize = 128;

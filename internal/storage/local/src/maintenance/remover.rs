@@ -12,7 +12,7 @@ use parking_lot::MutexGuard;
 use super::freeing::Freeing;
 use crate::{
     log::Logs,
-    schedule::Backlog,
+    schedule::{OPERATION, Urgency},
     segment::SegmentFiles,
     wal::Ring,
     work_queues::{Removals, RemovalsState},
@@ -62,11 +62,10 @@ impl Remover {
         }
     }
 
-    /// Frees one piece in a turn. Returns `false` if no file can be freed now.
+    /// Frees one piece. Returns `false` if no file can be freed now.
     fn free_piece(&mut self) -> bool {
-        // A file system with a journal discards the blocks later.
-        let turn = self.files.gate.untimed_turn(Backlog::of(self.freeing.bytes(), 0..URGENT_BYTES));
-        self.freeing.step(turn.is_some())
+        let urgency = if self.freeing.bytes() < URGENT_BYTES { Urgency::NONE } else { Urgency::Now };
+        self.freeing.step(self.files.scheduler.pace(OPERATION, urgency))
     }
 
     /// Adds a removed file, and frees older ones if too many are open.

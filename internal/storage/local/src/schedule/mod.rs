@@ -1,10 +1,12 @@
 //! Decides when background work may use the disk.
 
-mod gate;
+mod commits;
+mod job;
+mod scheduler;
 mod signal;
-mod spread;
 
 pub(crate) use self::{
-    gate::{Backlog, Gate, Turn},
+    job::Job,
+    scheduler::{OPERATION, Scheduler, Urgency},
     signal::Signal,
 };

@@ -19,7 +19,7 @@ use ottla_storage_files::{
 use parking_lot::Mutex;
 
 use super::{Segment, writeback::Writeback};
-use crate::{schedule::Gate, space::DiskUsage, wal::SealedFiles};
+use crate::{schedule::Scheduler, space::DiskUsage, wal::SealedFiles};
 
 /// The segment files of a data directory. Keeps as many of them open as configured.
 ///
@@ -36,7 +36,7 @@ pub struct SegmentFiles {
     direct: Arc<Mutex<DirectFiles>>,
     writeback: Arc<Writeback>,
     /// Background work on these files gives way to commits here.
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) scheduler: Arc<Scheduler>,
     /// The files with the records that are not sorted into segments yet. They share the limit of open files.
     pub sealed: SealedFiles,
 }
@@ -105,7 +105,7 @@ impl SegmentFiles {
             open: Arc::new(Mutex::new(open)),
             direct: Arc::new(Mutex::new(LruCache::new(direct_max.max(1)))),
             writeback: Arc::default(),
-            gate: Arc::default(),
+            scheduler: Arc::default(),
             sealed,
         }
     }

@@ -284,7 +284,7 @@ impl LogStore {
     /// Waits for the threads, so a network thread must not call this.
     pub fn close(&self) {
         let mut threads = self.threads.lock();
-        self.readers.files.gate.stop();
+        self.readers.files.scheduler.stop();
         self.pacer.stop();
         self.scrub.stop();
         self.remote.iter().for_each(|remote| remote.signal.stop());

@@ -216,7 +216,7 @@ impl Start<'_> {
         let found = (take(&mut wal.live), take(&mut wal.spares));
         let wakeup = inbox.wakeup.clone();
         Ring::new(files.disk().clone(), root.join("wal"), random.clone(), lengths, wakeup, found)
-            .gated(files.gate.clone())
+            .paced_by(files.scheduler.clone())
             .numbered_after(wal.last_outside_ring)
             .buffered(options.is_buffered)
             .beginning_short()
@@ -253,7 +253,7 @@ impl Start<'_> {
             inbox: store.inbox.clone(),
             ring: store.ring.clone(),
             arena: store.arena.clone(),
-            gate: self.files.gate.clone(),
+            scheduler: self.files.scheduler.clone(),
             backlog: VecDeque::new(),
             spacing: Spacing::default(),
             head: Piece::standalone(BLOCK),
@@ -291,7 +291,7 @@ impl Start<'_> {
                 self.random.clone(),
                 policy,
             ),
-            gate: self.files.gate.clone(),
+            scheduler: self.files.scheduler.clone(),
             queues: store.queues.clone(),
             arena: store.arena.clone(),
             ring: store.ring.clone(),

@@ -27,7 +27,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::wakeup::Wakeup;
 use crate::{
-    schedule::{Backlog, Gate},
+    schedule::{Scheduler, Urgency},
     space::{DiskUsage, Plan},
 };
 
@@ -39,7 +39,7 @@ const SHORT_LEN: u64 = 256 << 10;
 /// each sync of the start, and the first record.
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 
-/// A busy ring keeps this many files prepared, because zeros that wait at the gate can fall behind for a moment.
+/// A busy ring keeps this many files prepared, because paced zeros can fall behind for a moment.
 const SPARES_MAX: usize = 4;
 
 /// How long the checkpointer waits before it looks again for a file that the WAL thread needs.
@@ -63,7 +63,7 @@ pub(crate) struct Ring {
     file_len: u64,
     max_bytes: u64,
     is_buffered: bool,
-    gate: Arc<Gate>,
+    scheduler: Arc<Scheduler>,
     state: Mutex<RingState>,
     /// Tells the checkpointer that a file was taken or is needed.
     changed: Condvar,
@@ -143,7 +143,7 @@ impl Ring {
             file_len,
             max_bytes,
             is_buffered: false,
-            gate: Arc::default(),
+            scheduler: Arc::default(),
             state: Mutex::new(state),
             changed: Condvar::new(),
             wakeup,
@@ -155,9 +155,9 @@ impl Ring {
         Self { is_buffered, ..self }
     }
 
-    /// Sets the gate at which the checkpointer waits while it prepares files.
-    pub(crate) fn gated(self, gate: Arc<Gate>) -> Self {
-        Self { gate, ..self }
+    /// Sets the scheduler that paces the zeros of new files.
+    pub(crate) fn paced_by(self, scheduler: Arc<Scheduler>) -> Self {
+        Self { scheduler, ..self }
     }
 
     /// Keeps new files from getting this number or a lower one.
@@ -318,30 +318,27 @@ impl Ring {
         }
     }
 
-    /// Writes the zeros of a new file, in turns unless a record waits for a file or soon will.
+    /// Writes the zeros of a new file, in paced pieces unless a record waits for a file or soon will.
     fn fill(&self, file: &dyn DiskFile, len: u64) -> io::Result<()> {
-        let needs_zeros = !self.state.lock().is_single_use || self.gate.commit_bytes() < APPENDED_COMMIT_MIN;
+        let needs_zeros =
+            !self.state.lock().is_single_use || self.scheduler.commit_bytes() < APPENDED_COMMIT_MIN;
         // If the disk is full, the zeros report it.
         if !needs_zeros && file.as_fd().is_some_and(|file| system().allocate(file, 0, len).unwrap_or(false)) {
             return Ok(file.sync()?);
         }
-        let backlog = || {
+        let urgency = || {
             let state = self.state.lock();
             let is_awaited = len != self.file_len || state.wanted || state.disk_full;
             let has_time = state.live.back().is_some_and(|active| active.header.file_len == self.file_len);
-            match state.spares.len() {
-                _ if is_awaited => Backlog::URGENT,
-                0 if !has_time => Backlog::URGENT,
-                0 => Backlog::HIGH,
-                1 | 2 => Backlog::HALF,
-                _ => Backlog::NONE,
+            if is_awaited || (state.spares.is_empty() && !has_time) {
+                return Urgency::Now;
             }
+            Urgency::TimesProducers((SPARES_MAX / (state.spares.len() + 1)) as u64)
         };
+        let piece_bytes = self.scheduler.piece_bytes();
         let mut at = 0;
-        while at < len
-            && let Some(turn) = self.gate.turn(backlog())
-        {
-            let piece = (len - at).min(turn.bytes() as u64);
+        while at < len && self.scheduler.pace(piece_bytes, urgency()) {
+            let piece = (len - at).min(piece_bytes as u64);
             write_zeros(file, at, piece)?;
             at += piece;
         }
@@ -480,19 +477,14 @@ impl Ring {
         self.state.lock().live.front().is_some_and(|oldest| oldest.header.sequence <= sequence)
     }
 
-    /// How urgently a checkpoint must free files. Many files in use also make the start after a crash long.
-    pub(crate) fn backlog(&self) -> Backlog {
+    /// How many bytes producers can write before a checkpoint must free files. Many files in use also make the start after a crash long.
+    pub(crate) fn headroom(&self) -> u64 {
         let state = self.state.lock();
         if state.wanted || state.disk_full {
-            return Backlog::URGENT;
+            return 0;
         }
         let most = self.max_bytes.min(48 * self.file_len);
-        Backlog::of(state.live.iter().map(|f| f.header.file_len).sum(), most / 2..most)
-    }
-
-    /// How many bytes producers may write during one stage of a checkpoint. More would fill the ring, or slow down the next start.
-    pub(crate) fn headroom(&self) -> u64 {
-        (self.max_bytes.saturating_sub(self.pressure().live_bytes) / 4).min(4 * self.file_len)
+        most.saturating_sub(state.live.iter().map(|f| f.header.file_len).sum())
     }
 
     /// Returns how full the ring is.

@@ -69,7 +69,7 @@ async fn the_last_value_of_each_key_stays() {
     }
 }
 
-/// The gate stays closed all the time, and the store's clock stands still.
+/// The cleaner is paced all the time, and the store's clock stands still.
 #[tokio::test]
 async fn cleaning_finishes_while_commits_never_pause() {
     let (disk, mut it, model) = written(1, 40).await;

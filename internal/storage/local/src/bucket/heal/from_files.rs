@@ -25,7 +25,7 @@ use ottla_storage_state::catalog::{CatalogFile, FileName, Piece};
 use crate::{
     bucket::{RemoteFiles, file::RemoteFile, set_modified},
     log::LocalLog,
-    schedule::Backlog,
+    schedule::Urgency,
     segment::{Segment, SegmentFiles},
 };
 
@@ -134,7 +134,7 @@ impl RemoteFiles {
     ) -> io::Result<bool> {
         let (len, mut written) = (target.file.len()?, 0);
         let mut write = |bytes: &[u8], at| {
-            let _turn = files.gate.untimed_turn(Backlog::HIGH);
+            files.scheduler.pace(bytes.len(), Urgency::AWAITED);
             // The flusher writes the last block of the active segment again.
             let _files = log.map(LocalLog::write_lock);
             written += bytes.len();
@@ -185,7 +185,7 @@ impl RemoteFiles {
         let (mut buffer, mut crc) = (vec![0; PIECE], 0);
         for done in (0..piece.len).step_by(PIECE) {
             self.signal.sleep(Duration::ZERO)?;
-            let _turn = files.gate.turn(Backlog::HIGH);
+            files.scheduler.pace(PIECE, Urgency::AWAITED);
             let part = &mut buffer[..(piece.len - done).min(PIECE as u64) as usize];
             let read = target.on_disk.read_at(part, piece.position + done)?;
             crc = crc32c::crc32c_append(crc, &part[..read]);

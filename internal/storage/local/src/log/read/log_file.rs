@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::readers::Readers;
 use crate::{
     log::damage::KnownDamage,
-    schedule::{Backlog, Gate},
+    schedule::{Scheduler, Urgency},
     segment::Segment,
 };
 
@@ -25,8 +25,8 @@ use crate::{
 const LOADED_BEFORE: u64 = 128 << 10;
 /// The kernel's read-ahead may load this many bytes after the end of a read.
 const LOADED_AFTER: u64 = 16 << 20;
-/// Shorter reads, such as those of a search, do not wait at the gate.
-const GATED_READ_MIN: usize = 64 << 10;
+/// Shorter reads, such as those of a search, are not paced.
+const PACED_READ_MIN: usize = 64 << 10;
 
 /// A read-only file for one request, or for one pass over the segment.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ pub(crate) struct LogFile {
     pub(super) segment: Arc<Segment>,
     pub(super) inner: Arc<dyn DiskFile>,
     damage: Arc<KnownDamage>,
-    gate: Arc<Gate>,
-    backlog: Backlog,
+    scheduler: Arc<Scheduler>,
+    urgency: Urgency,
     /// How many bytes the reader will probably need after its first read. One question to the system covers them too.
     expected_bytes: u64,
     /// The checked parts of this range were found in the page cache.
@@ -62,9 +62,9 @@ impl Readers {
             segment: segment.clone(),
             inner,
             damage: self.damage.clone(),
-            gate: self.files.gate.clone(),
+            scheduler: self.files.scheduler.clone(),
             // A consumer that catches up must be several times as fast as the producers.
-            backlog: Backlog::HIGH,
+            urgency: Urgency::AWAITED,
             expected_bytes,
             examined: Mutex::default(),
         }
@@ -77,9 +77,9 @@ impl Readers {
 }
 
 impl LogFile {
-    /// Sets how urgent the reads are at the gate.
-    pub(crate) fn with_backlog(self, backlog: Backlog) -> Self {
-        Self { backlog, ..self }
+    /// Sets how urgent the reads are.
+    pub(crate) fn with_urgency(self, urgency: Urgency) -> Self {
+        Self { urgency, ..self }
     }
 
     /// Whether a range was checked, and has been in the page cache since.
@@ -112,11 +112,11 @@ impl LogFile {
         self.damage.suspect(self.segment.log(), self.segment.base());
     }
 
-    fn read_in_turns(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+    fn read_paced(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buf.len() {
-            let turn = self.gate.untimed_turn(self.backlog);
-            let end = turn.as_ref().map_or(buf.len(), |turn| buf.len().min(done + turn.bytes()));
+            let bytes = self.scheduler.piece_bytes().min(buf.len() - done);
+            let end = if self.scheduler.pace(bytes, self.urgency) { done + bytes } else { buf.len() };
             let piece = &mut buf[done..end];
             // After a miss in the page cache, the kernel would read far ahead.
             self.inner.start_reading(at + done as u64, piece.len() as u64)?;
@@ -158,8 +158,8 @@ impl DiskFile for LogFile {
         self.forget_evicted(at, buf.len() as u64);
         // Even a read of cached bytes can make the kernel load later ones.
         let is_cold = || !is_cached(self.inner.as_ref(), at..self.segment.len().min(at + LOADED_AFTER));
-        let is_gated = buf.len() >= GATED_READ_MIN && !self.gate.is_open(self.backlog) && is_cold();
-        let read = if is_gated { self.read_in_turns(buf, at) } else { self.inner.read_at(buf, at) };
+        let is_paced = buf.len() >= PACED_READ_MIN && self.scheduler.paces(self.urgency) && is_cold();
+        let read = if is_paced { self.read_paced(buf, at) } else { self.inner.read_at(buf, at) };
         if read.as_ref().is_err_and(is_bad_block) {
             self.suspect();
         }
@@ -172,7 +172,7 @@ impl DiskFile for LogFile {
     }
 
     fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
-        if !self.gate.is_open(self.backlog) {
+        if self.scheduler.paces(self.urgency) {
             return Ok(());
         }
         self.forget_evicted(at, len);

@@ -12,6 +12,7 @@ use ottla_storage::DiskFile;
 use super::{content::BatchChecker, readers::Readers};
 use crate::{
     log::{LocalLog, epochs::Epochs},
+    schedule::Urgency,
     segment::{ReadAheadStep, Segment},
 };
 
@@ -56,8 +57,8 @@ impl Readers {
     ) -> io::Result<Option<u64>> {
         let checked_end = segment.checked().end_of(step.at);
         let file = self.open_log(segment)?;
-        // The kernel's own read-ahead is faster, because it uses large pages. But it would go on after the gate has closed.
-        if !self.files.gate.stays_open() {
+        // The kernel's own read-ahead is faster, because it uses large pages. But it cannot be paced.
+        if self.files.scheduler.paces(Urgency::AWAITED) {
             file.start_reading(step.asked, step.until.saturating_sub(step.asked))?;
         }
         let Some((at, next)) = checked_end else { return Ok(None) };

@@ -19,8 +19,8 @@ const QUEUED_MAX: usize = 8;
 impl Readers {
     pub(crate) fn spawn_remote(self: &Arc<Self>, faults: &Faults) -> io::Result<JoinHandle<()>> {
         let mut files = self.files.permit(Some(IoPermission::ReadBucket));
-        // A turn must not wait for the bucket. No commit ever closes this gate.
-        files.gate = Arc::default();
+        // Reads from the bucket need no pacing. This scheduler never sees a commit.
+        files.scheduler = Arc::default();
         let readers = Self { files: Arc::new(files), ..Self::clone(self) };
         let others = self.clone();
         faults.spawn("remote-reader", move || readers.run_remote(), move || others.abandon())

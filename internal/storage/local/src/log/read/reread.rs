@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     log::{LocalLog, view::Location},
-    schedule::Backlog,
+    schedule::Urgency,
     segment::Segment,
 };
 
@@ -253,7 +253,7 @@ fn from_large_unflushed(
     }
     let read_at = |buf: &mut [u8], skip: u64| {
         let (file, at) = (open_cached(files, &entry.wal)?, entry.at + skip);
-        load(&files.gate, Backlog::HIGH, file.as_ref(), &mut iter::once(at..at + buf.len() as u64))?;
+        load(&files.scheduler, Urgency::AWAITED, file.as_ref(), &mut iter::once(at..at + buf.len() as u64))?;
         file.read_at(buf, at)
     };
     if let Some(bytes) = large_batches.read_part(id, part.clone(), &read_at) {

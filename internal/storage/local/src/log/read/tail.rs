@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     log::{LocalLog, damage::DamagedFile, view::TailEntry},
-    schedule::Backlog,
+    schedule::Urgency,
 };
 
 /// In a remote file, each such block with a batch can cost a request.
@@ -79,7 +79,7 @@ fn read_run(readers: &Readers, log: &LocalLog, run: &[TailEntry]) -> Attempt<(By
         return Ok((bytes.clone(), first.next));
     }
     // A consumer that catches up must be several times as fast as the producers.
-    if let (bytes, count @ 1..) = copy_run(&readers.files, run, Backlog::HIGH) {
+    if let (bytes, count @ 1..) = copy_run(&readers.files, run, Urgency::AWAITED) {
         return Ok((bytes, run[count - 1].next));
     }
     let alone = read_batch(first).map_err(|error| log.moved_or(first.base, error));

@@ -9,7 +9,7 @@ use super::{
     readers::Readers,
     wal_run::{by_file, load, open_cached, range_of},
 };
-use crate::{log::view::TailEntry, schedule::Backlog};
+use crate::{log::view::TailEntry, schedule::Urgency};
 
 /// How many bytes are loaded at a time, before other readers get their turn.
 const STEP: u64 = 1 << 20;
@@ -57,9 +57,11 @@ impl Readers {
     /// Returns `false` if nothing before position `end` is left to load.
     fn load_step(&self, wal: &WalFile, end: u64) -> bool {
         let Some(range) = self.demand.lock().next_range(wal.header.sequence, STEP, end) else { return false };
-        let (Ok(file), gate) = (open_cached(&self.files, wal), &self.files.gate) else { return false };
-        if end < wal.header.file_len || !gate.stays_open() {
-            return load(gate, Backlog::HIGH, file.as_ref(), &mut iter::once(range)).is_ok();
+        let (Ok(file), scheduler) = (open_cached(&self.files, wal), &self.files.scheduler) else {
+            return false;
+        };
+        if end < wal.header.file_len || scheduler.paces(Urgency::AWAITED) {
+            return load(scheduler, Urgency::AWAITED, file.as_ref(), &mut iter::once(range)).is_ok();
         }
         // Plain reads start the kernel's read-ahead. Its large pages save more than the copy costs.
         let mut piece = vec![0; PIECE];

@@ -18,7 +18,7 @@ use ottla_storage_files::{
 use super::content::set_epoch;
 use crate::{
     log::view::TailEntry,
-    schedule::{Backlog, Gate},
+    schedule::{Scheduler, Urgency},
     segment::SegmentFiles,
 };
 
@@ -56,8 +56,8 @@ pub(crate) fn open_run(
 /// Gives a run of the flusher its bytes, and may shorten it. If the first batch cannot be read, only that one stays.
 pub(crate) fn fill_run(files: &SegmentFiles, mut run: Vec<TailEntry>) -> Vec<TailEntry> {
     if run.iter().any(|entry| entry.bytes.is_none()) {
-        // The flusher has its turn already.
-        let (mut bytes, count) = copy_run(files, &run, Backlog::URGENT);
+        // The flusher has paused already.
+        let (mut bytes, count) = copy_run(files, &run, Urgency::Now);
         run[..count].iter_mut().for_each(|entry| entry.bytes = Some(bytes.split_to(entry.len as usize)));
         run.truncate(count.max(1));
     }
@@ -65,7 +65,7 @@ pub(crate) fn fill_run(files: &SegmentFiles, mut run: Vec<TailEntry>) -> Vec<Tai
 }
 
 /// Returns the intact batches at the start of a run, and their number.
-pub(super) fn copy_run(files: &SegmentFiles, run: &[TailEntry], backlog: Backlog) -> (Bytes, usize) {
+pub(super) fn copy_run(files: &SegmentFiles, run: &[TailEntry], urgency: Urgency) -> (Bytes, usize) {
     let mut len = 0;
     let fits = |entry: &&TailEntry| {
         let fits = len == 0 || len + entry.len as usize <= COPY_MAX;
@@ -76,7 +76,7 @@ pub(super) fn copy_run(files: &SegmentFiles, run: &[TailEntry], backlog: Backlog
     for group in by_file(run).filter(|group| group[0].bytes.is_none()) {
         let mut ranges = stretches(group, u32::MAX).map(range_of);
         let _ = open_cached(files, &group[0].wal)
-            .and_then(|file| load(&files.gate, backlog, file.as_ref(), &mut ranges));
+            .and_then(|file| load(&files.scheduler, urgency, file.as_ref(), &mut ranges));
     }
     let mut copy = RunCopy { bytes: vec![0; len], len: 0, count: 0 };
     let _ = by_file(run).try_for_each(|group| copy.add_group(files, group));
@@ -99,10 +99,10 @@ pub(super) fn open_cached(files: &SegmentFiles, wal: &WalFile) -> io::Result<Arc
     }
 }
 
-/// Starts to load ranges into the page cache. At a closed gate, each turn loads a piece and waits for it.
+/// Starts to load ranges into the page cache. While that is paced, it waits for each piece.
 pub(crate) fn load(
-    gate: &Gate,
-    backlog: Backlog,
+    scheduler: &Scheduler,
+    urgency: Urgency,
     file: &dyn DiskFile,
     ranges: &mut dyn Iterator<Item = Range<u64>>,
 ) -> io::Result<()> {
@@ -110,15 +110,19 @@ pub(crate) fn load(
     let split = |Range { start, end }| {
         (start..end).step_by(PIECE).map(move |at: u64| at..u64::min(end, at + PIECE as u64))
     };
-    let is_due = |piece: &Range<u64>| gate.is_open(backlog) || !is_cached(file, piece.clone());
+    let is_due = |piece: &Range<u64>| !scheduler.paces(urgency) || !is_cached(file, piece.clone());
     let mut pieces = ranges.flat_map(split).filter(is_due).peekable();
     while pieces.peek().is_some() {
-        let (turn, mut bytes) = (gate.turn(backlog), 0);
+        let piece_bytes = scheduler.piece_bytes();
+        let is_paced = scheduler.pace(piece_bytes, urgency);
+        let mut bytes = 0;
         while let Some(Range { start, end }) = pieces.next() {
             file.start_reading(start, end - start)?;
             bytes += (end - start) as usize;
-            let Some(turn) = &turn else { break };
-            if bytes >= turn.bytes() || pieces.peek().is_none() {
+            if !is_paced {
+                break;
+            }
+            if bytes >= piece_bytes || pieces.peek().is_none() {
                 file.read_at(&mut [0], end - 1)?;
                 break;
             }

@@ -46,7 +46,7 @@ pub(crate) use self::{pacer::Pacer, plan::Closed, team::CleanerTeam};
 use crate::{
     flush::RunWriter,
     log::{LocalLog, Logs, Readers},
-    schedule::{Backlog, Turn},
+    schedule::Urgency,
     segment::SegmentFiles,
     wal::Arena,
     work_queues::WorkQueues,
@@ -54,8 +54,8 @@ use crate::{
 
 /// The longest pause while a log waits for a checkpoint.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
-/// Passes grow longer if the cleaner falls behind. After this time, it hardly waits at the gate.
-const LONG_PASS: Duration = Duration::from_secs(60);
+/// Passes grow longer if the cleaner falls behind. Each time this passes, its least speed grows by that of the producers.
+const SPEED_UP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a round, or the shortening of a segment, ended early.
 #[derive(Debug, Error)]
@@ -157,17 +157,18 @@ impl Cleaner {
         if self.number.is_some() { self.pacer.allow(bytes) } else { self.pacer.sleep(Duration::ZERO) }
     }
 
-    /// Waits at the gate. Retention copies only when the disk is nearly full, so it does not wait.
-    fn turn(&self) -> Option<Turn<'_>> {
-        self.files.gate.turn(self.backlog())
+    /// Waits for the scheduler. Returns `false` if the work is not paced.
+    fn pace(&self, bytes: usize) -> bool {
+        self.files.scheduler.pace(bytes, self.urgency())
     }
 
-    fn backlog(&self) -> Backlog {
+    /// Retention copies only when the disk is nearly full, so it does not wait.
+    fn urgency(&self) -> Urgency {
         if self.number.is_none() {
-            return Backlog::URGENT;
+            return Urgency::Now;
         }
         let elapsed = self.time.monotonic().saturating_sub(self.pass_began);
-        Backlog::of(elapsed.as_secs(), 0..LONG_PASS.as_secs()).min(Backlog::HIGH)
+        Urgency::TimesProducers(1 + elapsed.as_secs() / SPEED_UP_INTERVAL.as_secs())
     }
 
     /// Runs a round if one is due, and returns the time until the next visit.

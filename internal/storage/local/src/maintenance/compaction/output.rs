@@ -15,6 +15,7 @@ use ottla_storage_files::{
 
 use super::{CleanError, Cleaner};
 use crate::{
+    schedule::OPERATION,
     segment::{Segment, swap},
     space::DiskUsage,
 };
@@ -103,13 +104,13 @@ impl<'a> Output<'a> {
         };
         self.count_copy();
         let mut files = [self.batches, self.offsets, self.times, state];
-        let turn = self.cleaner.turn();
+        self.cleaner.pace(files.len() * OPERATION);
         files.iter_mut().try_for_each(NewFile::write)?;
         // The first sync then commits the blocks of all four files.
         files.iter().try_for_each(|new| new.file.start_writeback(0, new.written))?;
-        drop(turn);
+
         for new in &files {
-            let _turn = self.cleaner.turn();
+            self.cleaner.pace(OPERATION);
             new.file.sync()?;
         }
         Ok(Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned)))
@@ -124,18 +125,19 @@ impl<'a> Output<'a> {
             .set_copy_bytes(self.log, files.iter().map(|it| it.written + it.pending.len() as u64).sum());
     }
 
-    /// Sends a piece to the disk as soon as the previous one has arrived. During a turn, it also waits for this one.
+    /// Sends a piece to the disk as soon as the previous one has arrived. While it is paced, it also waits for this one.
     fn write_piece(&mut self) -> Result<(), CleanError> {
         self.cleaner.allow(PIECE)?;
         check_space(self.cleaner)?;
         self.count_copy();
-        let (at, turn) = (self.batches.written, self.cleaner.turn());
+        let is_paced = self.cleaner.pace(PIECE);
+        let at = self.batches.written;
         [&mut self.batches, &mut self.offsets, &mut self.times].into_iter().try_for_each(NewFile::write)?;
         if let Some(previous) = at.checked_sub(PIECE as u64) {
             self.batches.file.wait_writeback(previous, PIECE as u64)?;
         }
         self.batches.file.start_writeback(at, PIECE as u64)?;
-        if turn.is_some() {
+        if is_paced {
             self.batches.file.wait_writeback(at, PIECE as u64)?;
         }
         Ok(())

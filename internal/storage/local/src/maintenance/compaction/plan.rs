@@ -10,7 +10,7 @@ use ottla_storage::{
 use ottla_storage_files::disk::is_full;
 
 use super::Cleaner;
-use crate::{log::LocalLog, schedule::Backlog, segment::Segment};
+use crate::{log::LocalLog, schedule::Urgency, segment::Segment};
 
 /// A closed segment.
 pub(crate) struct Closed {
@@ -76,7 +76,7 @@ impl Cleaner {
         // These copies free no file. With little space, the flusher sorts all logs together instead.
         while !self.pacer.is_stopped()
             && !self.files.sealed.space.is_urgent()
-            && self.writer.sort_run(log, unsorted.last_file + 1, Backlog::HALF)? > 0
+            && self.writer.sort_run(log, unsorted.last_file + 1, Urgency::CATCH_UP)? > 0
         {}
         // Otherwise the log could stay postponed.
         self.flush_tail(log)
@@ -85,7 +85,7 @@ impl Cleaner {
     /// Skips a log with unsorted records, because nothing could interrupt their copy.
     fn flush_tail(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
         match log.view(|view| view.unsorted) {
-            None => self.writer.flush_log(log, 0, &|| Backlog::HALF),
+            None => self.writer.flush_log(log, 0, &|| Urgency::CATCH_UP),
             Some(_) => Ok(()),
         }
     }

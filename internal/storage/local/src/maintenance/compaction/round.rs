@@ -113,7 +113,7 @@ impl Cleaner {
         let mut loans = Vec::new();
         for lent in (0..bytes).step_by(LOAN_STEP) {
             let is_tight = self.arena.held() + (bytes - lent) > self.arena.limit() / 2;
-            if lent > BUFFER_BYTES && is_tight && !self.files.gate.is_open(self.backlog()) {
+            if lent > BUFFER_BYTES && is_tight && self.files.scheduler.paces(self.urgency()) {
                 self.pacer.sleep(LOAN_PAUSE)?;
             }
             loans.push(self.arena.loan(LOAN_STEP.min(bytes - lent)));

@@ -54,7 +54,7 @@ impl<'a> Source<'a> {
             cleaner,
             log,
             closed,
-            file: cleaner.readers.open_log(&closed.segment)?.with_backlog(cleaner.backlog()),
+            file: cleaner.readers.open_log(&closed.segment)?.with_urgency(cleaner.urgency()),
             digest: Digest::EMPTY,
             log_start,
             at: 0,

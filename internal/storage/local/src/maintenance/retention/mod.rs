@@ -40,7 +40,7 @@ use super::compaction::Cleaner;
 use crate::{
     commit::{Control, WalInbox},
     log::{LocalLog, LogView, Logs, Readers, UnsortedRest},
-    schedule::Backlog,
+    schedule::Urgency,
     segment::Segment,
     work_queues::{Work, WorkQueues},
 };
@@ -136,7 +136,7 @@ impl Retention {
         };
         if settings.retention_age.is_some()
             && log.view(is_due)
-            && let Err(error) = self.cleaner.writer.flush_log(log, 0, &|| Backlog::HALF)
+            && let Err(error) = self.cleaner.writer.flush_log(log, 0, &|| Urgency::AWAITED)
             && !is_full(&error)
         {
             self.faults.report(&format!("writing a segment failed: {error}"));

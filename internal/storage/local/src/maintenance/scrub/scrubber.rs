@@ -29,7 +29,7 @@ use crate::{
     bucket::RemoteFiles,
     commit::{DurableEnd, WalInbox},
     log::{DamagedFile, DamagedRange, LocalLog, Logs, Readers, WAL_FILES},
-    schedule::Backlog,
+    schedule::Urgency,
     segment::{Segment, SegmentFiles},
     wal::{Arena, FileName, Ring},
 };
@@ -119,13 +119,13 @@ impl Scrubber {
         logs
     }
 
-    /// Limits reads to `rate` bytes per second, and makes them wait at the gate.
+    /// Limits reads to `rate` bytes per second, and lets the scheduler pace them.
     pub(super) fn pace(&self, rate: f64) -> BeforeRead {
-        let (state, gate) = (self.state.clone(), self.files.gate.clone());
+        let (state, scheduler) = (self.state.clone(), self.files.scheduler.clone());
         Box::new(move |bytes| {
             state.bytes.add(bytes as u64);
             state.damage.signal.sleep(Duration::from_secs_f64(bytes.max(READ_COST_MIN) as f64 / rate))?;
-            drop(gate.untimed_turn(Backlog::NONE));
+            scheduler.pace(bytes, Urgency::NONE);
             Ok(())
         })
     }
