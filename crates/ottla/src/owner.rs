@@ -13,7 +13,7 @@ use std::{
 
 use ottla_storage_files::{
     data_dir::{ACCESS_FILE, CLOCK_FILE, LENGTHS_FILE},
-    file_names::{BUCKET_FILE, LOCK_FILE},
+    file_names::{BUCKET_FILE, LOCK_FILE, TIMES_FILE},
     watermark::MARKS,
 };
 use ottla_storage_local::{
@@ -28,7 +28,7 @@ use rustix::{
 
 /// Ottla's own entries in a data directory: its folders, its files, and how further names begin. Other files there keep their owner.
 const FOLDERS: [&str; 3] = ["checkpoint", "wal", "logs"];
-const FILES: [&str; 5] = [BUCKET_FILE, LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE];
+const FILES: [&str; 6] = [BUCKET_FILE, LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE, TIMES_FILE];
 const PREFIXES: [&str; 5] = [ACCESS_FILE, STATE_FILE, TOPIC_LIST, "before-repair-", "repair."];
 
 /// Does nothing unless this process is root's, and the directory is another user's data directory, which no broker uses. Prints what it has done, or a warning.

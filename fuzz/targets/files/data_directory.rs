@@ -143,6 +143,10 @@ pub fn watermark(input: &[u8]) -> bool {
     Watermark::read(&stored(&with_crc(input)).0, FILE.as_ref()).unwrap().is_some()
 }
 
+pub fn segment_times(input: &[u8]) -> bool {
+    segment::TimesEntry::decode(&with_crc(input)).is_some()
+}
+
 pub fn scrub(input: &[u8]) -> bool {
     Progress::decode(&with_crc(input)).is_some()
 }

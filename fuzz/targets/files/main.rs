@@ -37,6 +37,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("bucket-cut", ottla_storage_bucket::cuts::fuzz),
     Parser::new("bucket-batches", bucket::restored_batches).with_mib(4),
     Parser::new("spool", spool),
+    Parser::new("segment-times", data_directory::segment_times),
 ];
 
 #[global_allocator]

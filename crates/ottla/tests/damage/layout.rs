@@ -28,6 +28,7 @@ pub const KINDS: &[&str] = &[
     "state.db-reserve.1",
     "state.db-reserve.2",
     "scrub",
+    "segment.times",
     "clock",
     "lock",
 ];
@@ -79,6 +80,7 @@ impl Structures {
             }
             ".index" => all.add_series("entry", every(8, 0), &[("offset", 0), ("position", 4)]),
             ".timeindex" => all.add_series("entry", every(12, 0), &[("time", 0), ("offset", 8)]),
+            "segment.times" => all.add_series("entry", every(64, 0), &[("segment", 0), ("times", 48)]),
             ".wal" => all.add_wal(snapshot, bytes),
             ".directory" => all.add_series("page", every(BLOCK, 0), &[("header", 0), ("entries", 16)]),
             ".checkpoint" => {

@@ -8,3 +8,5 @@ pub const STATE_FILE: &str = "state.db";
 pub const BUCKET_FILE: &str = "bucket";
 /// Name of the file that the running process holds a lock on.
 pub const LOCK_FILE: &str = "lock";
+/// Name of the file that caches the greatest timestamps of closed segments.
+pub const TIMES_FILE: &str = "segment.times";

@@ -33,6 +33,7 @@ mod repair_transactions;
 mod retention;
 mod salvage;
 mod scrub;
+mod segment_times;
 mod small_disk;
 mod space;
 mod store;

@@ -5,6 +5,7 @@ mod cleaned;
 mod digest;
 pub mod index;
 mod names;
+mod times;
 pub(crate) mod txn_index;
 mod verify;
 mod walk;
@@ -15,6 +16,7 @@ pub use self::{
     digest::{BatchList, Digest, ListedBatch, UNLISTED},
     index::{OFFSET_ENTRY, TIME_ENTRY, entries_before, read_offset_entry, read_time_entry},
     names::{Part, committed_base, file_name, is_temporary, parse_dir_name, parse_name},
+    times::{SegmentIdentity, SegmentTimes, TimesEntry},
     txn_index::{MARKER_MAX, TXN_ENTRY, TxnIndex, entries},
     verify::{Entries, Finding, LOST_CLEANED, SegmentToVerify, is_padding},
     walk::{FIRST_WINDOW, Fault, Found, Walk, crc_matches, header_at, may_follow, whole_batches},

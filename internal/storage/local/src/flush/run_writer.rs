@@ -277,6 +277,9 @@ impl RunWriter {
         let fresh = ActiveSegment::empty(base);
         log.state.roll(writing, fresh);
         self.queues.checkpoint.mark_changed(log);
+        if let Some(closed) = active {
+            log.store_times(closed.base);
+        }
         Ok(fresh)
     }
 }

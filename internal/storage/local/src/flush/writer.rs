@@ -85,6 +85,7 @@ impl SegmentWriter {
         padding: &mut Option<Padding>,
     ) -> io::Result<(usize, ActiveSegment)> {
         let batches = &batches[..count_fitting(active, settings, batches)];
+        log.note_timestamps(active.base, batches);
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
         let run = Run { log: log.id(), active, batches, end: active.len + bytes };
         // The sync of a checkpoint would write cached runs all at once.

@@ -28,6 +28,7 @@
 //! 7. the queues of the threads, and the caches of open files
 //!
 //! The first four are held during I/O, so a network thread never takes them.
+//! That also applies to the lock for appends to `segment.times`, which may follow them.
 
 use std::sync::{
     Arc,

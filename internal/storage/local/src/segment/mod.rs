@@ -10,6 +10,7 @@ mod read_ahead_range;
 mod rebuild;
 mod rolling;
 pub(crate) mod swap;
+mod times_file;
 mod writeback;
 
 use std::{
@@ -22,7 +23,7 @@ use std::{
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::DiskFile;
-use ottla_storage_files::segment::{ActiveSegment, Cleaned, Digest, Part};
+use ottla_storage_files::segment::{ActiveSegment, Cleaned, Digest, Part, SegmentTimes};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::{checked::Checked, read_ahead_range::ReadAheadRange};
@@ -31,6 +32,7 @@ pub(crate) use self::{
     read_ahead_range::ReadAheadStep,
     rebuild::{extend_indexes, rebuild_closed},
     rolling::{UnflushedBatch, count_fitting, is_too_late, needs_new_segment},
+    times_file::TimesFile,
 };
 pub use self::{
     files::SegmentFiles,
@@ -57,6 +59,10 @@ pub(crate) struct Segment {
     time_index_len: AtomicU64,
     /// The greatest timestamp, or [`UNREAD`].
     newest_timestamp: AtomicI64,
+    /// Whether this run has written all batches, and each header has its greatest timestamp.
+    is_fully_timed: AtomicBool,
+    /// The entry of a closed segment in the [`TimesFile`], or `None` if an error has prevented one. Only searches may use it.
+    pub(crate) cached_times: OnceLock<Option<SegmentTimes>>,
     /// The ranges that were read and found intact.
     checked: Mutex<Checked>,
     /// The range that is being read ahead.
@@ -82,6 +88,7 @@ impl Segment {
     pub(crate) fn active(log: LogId, active: &ActiveSegment) -> Self {
         let segment = Self::closed(log, active.base, active.len, active.index_len, active.time_index_len);
         segment.set_newest_timestamp(active.max_timestamp);
+        segment.set_fully_timed(active.len == 0);
         segment
     }
 
@@ -94,6 +101,8 @@ impl Segment {
             index_len: AtomicU64::new(index_len),
             time_index_len: AtomicU64::new(time_index_len),
             newest_timestamp: AtomicI64::new(UNREAD),
+            is_fully_timed: AtomicBool::new(false),
+            cached_times: OnceLock::new(),
             checked: Mutex::default(),
             ahead: Mutex::default(),
             index_is_wrong: false,
@@ -222,6 +231,14 @@ impl Segment {
     /// Stores the greatest timestamp.
     pub(crate) fn set_newest_timestamp(&self, timestamp: TimestampMs) {
         self.newest_timestamp.store(timestamp.0, Ordering::Release);
+    }
+
+    pub(crate) fn is_fully_timed(&self) -> bool {
+        self.is_fully_timed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_fully_timed(&self, is_fully_timed: bool) {
+        self.is_fully_timed.store(is_fully_timed, Ordering::Release);
     }
 
     /// The log that the segment belongs to.

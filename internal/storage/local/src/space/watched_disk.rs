@@ -27,7 +27,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, IoPermission, SyncError};
 use ottla_storage_files::{
     disk::{PendingWrites, Purpose, is_full, unless_missing},
-    file_names::STATE_FILE,
+    file_names::{STATE_FILE, TIMES_FILE},
 };
 use ottla_storage_state::DiskReserve;
 use parking_lot::Mutex;
@@ -108,7 +108,8 @@ impl WatchedDisk {
 
 impl Watch {
     fn role(&self, path: &Path) -> Role {
-        if path.starts_with(&self.logs) {
+        // A cache must not use up the reserve.
+        if path.starts_with(&self.logs) || path.ends_with(TIMES_FILE) {
             Role::Segment
         } else if path.starts_with(&self.wal) {
             Role::Wal
@@ -416,7 +417,7 @@ mod tests {
         let create = |name: &str| disk.open(&dir.path().join(name), Access::CreateNew, FileKind::Cached);
         create("logs/recovered").unwrap();
         disk.started();
-        for name in ["wal/2", "logs/2"] {
+        for name in ["wal/2", "logs/2", TIMES_FILE] {
             let refused = create(name).unwrap_err();
             assert!(is_full(&refused), "{refused}");
         }

@@ -11,6 +11,7 @@ use model::{EAGER, HOUR, Model, ROOT, Running, last, values};
 use ottla_conformance as conformance;
 use ottla_records::Offset;
 use ottla_storage::{Compaction, Disk, Log, LogSettings, ManualClock, ReadRequest, TimeQuery};
+use ottla_storage_files::{disk::read_file, segment::TimesEntry};
 use ottla_sweep::{amount, sample_or_full};
 use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PATIENCE, PowerCut, SimDisk, within};
 use tokio::time::sleep;
@@ -252,11 +253,13 @@ async fn markers_go_after_their_records_and_a_cleaned_log_is_found_by_time_and_e
     expire(&it, &mut model).await;
     assert_eq!((it.read().await.1, files(&disk, "txnindex")), (0, 0));
     it.store.close();
-    let it = Running::open(disk, &it.clock);
+    let it = Running::open(disk.clone(), &it.clock);
     for time in model.committed.values().map(|entry| entry.time) {
         let found = it.log.clone().find_by_time(TimeQuery::AtOrAfter(time)).await.unwrap().unwrap();
         assert_eq!(found.offset, *model.committed.iter().find(|(_, entry)| entry.time >= time).unwrap().0);
     }
+    let cached = read_file(&disk, Path::new("/data/segment.times")).unwrap();
+    assert!(cached.chunks(TimesEntry::LEN).all(|it| !TimesEntry::decode(it).unwrap().times.has_untimed));
     it.log.set_settings(LogSettings { retention_age: Some(HOUR), ..model::settings(Some(EAGER)) });
     it.clock.advance(HOUR);
     assert!(within(PATIENCE, async || it.log.bounds().log_start == it.log.bounds().high_watermark).await);

@@ -11,6 +11,8 @@
 //!
 //! Versions up to 0.2.0 stored batches whose header [lacks the greatest timestamp](BatchHeader::lacks_max_timestamp). The time
 //! index ignores them. So a search reads on from the last entry before the wanted time, in each segment that was written since.
+//!
+//! A search skips closed segments by their [cached times](super::cached_times), without opening their files.
 
 use std::{
     io::{self, ErrorKind},
@@ -23,7 +25,7 @@ use ottla_records::{BatchHeader, Compression, ConvertError, Offset, RecordBatch,
 use ottla_storage::{DiskFile, FoundRecord, Log, ReadError, TimeQuery};
 use ottla_storage_files::{
     disk::{RemoteError, read_around_bad_blocks},
-    segment::{BatchList, Found, Part, TIME_ENTRY, Walk, read_time_entry},
+    segment::{BatchList, Found, Part, SegmentTimes, TIME_ENTRY, Walk, read_time_entry},
 };
 
 use super::{
@@ -66,7 +68,8 @@ impl Readers {
                 log.view(|view| (view.segments.clone(), view.log_start, view.tail_time()));
             let mut found = Vec::with_capacity(segments.len());
             for segment in &segments {
-                found.push((segment.base().max(log_start), self.segment_time(log, segment)?));
+                let time = self.time_by(segment, &|| Ok(self.times_for_search(log, segment)?.newest))?;
+                found.push((segment.base().max(log_start), time));
             }
             if let Some(tail_time) = tail_time {
                 match found.last_mut() {
@@ -81,10 +84,19 @@ impl Readers {
     /// The time by which retention judges a segment: its greatest timestamp. Without timestamps, it is the time
     /// of the last write to the segment, as in Kafka.
     pub(crate) fn segment_time(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<TimestampMs> {
+        self.time_by(segment, &|| self.newest_timestamp(log, segment))
+    }
+
+    /// The [time of a segment](Self::segment_time) whose greatest timestamp comes from `newest`.
+    fn time_by(
+        &self,
+        segment: &Segment,
+        newest: &dyn Fn() -> io::Result<TimestampMs>,
+    ) -> io::Result<TimestampMs> {
         if let Some(cleaned) = segment.cleaned().filter(|it| it.time != TimestampMs::NONE) {
             return Ok(cleaned.time);
         }
-        match self.newest_timestamp(log, segment)? {
+        match newest()? {
             TimestampMs::NONE => self.written_at(segment),
             time => Ok(time),
         }
@@ -143,6 +155,19 @@ impl Readers {
         self.files.disk().modified(&path).inspect_err(|_| self.suspect(segment))
     }
 
+    /// The times of a segment, from the cache if possible. No deletion may depend on them.
+    fn times_for_search(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<SegmentTimes> {
+        let read = || {
+            let newest = self.newest_timestamp(log, segment).ok()?;
+            Search::new(self, log, segment).ok()?.checked_times().ok().filter(|it| it.newest == newest)
+        };
+        if let Some(cached) = log.cached_times(segment, &read) {
+            return Ok(cached);
+        }
+        let newest = self.newest_timestamp(log, segment)?;
+        Ok(SegmentTimes { newest, has_untimed: !segment.is_remote() || segment.has_untimed() })
+    }
+
     /// The greatest timestamp of a segment; [`TimestampMs::NONE`] if it has none.
     fn newest_timestamp(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<TimestampMs> {
         if let Some(known) = segment.newest_timestamp() {
@@ -174,9 +199,9 @@ impl Readers {
             let (segments, flushed_end);
             (from, segments, flushed_end) = segments_from(log, from);
             for segment in &segments {
-                let reaches_time = self.newest_timestamp(log, segment)? >= time;
-                let may_hide_time = !segment.is_remote() || segment.has_untimed();
-                if reaches_time || (may_hide_time && self.written_at(segment)? >= time) {
+                let times = self.times_for_search(log, segment)?;
+                let reaches_time = times.newest >= time;
+                if reaches_time || (times.has_untimed && self.written_at(segment)? >= time) {
                     match self.find_in_segment(log, segment, from, time) {
                         Ok(None) => {}
                         // Damage among earlier timestamps does not concern this search.
@@ -247,7 +272,7 @@ impl Readers {
             let in_segment = if segment.base() < from {
                 self.greatest_from(log, segment, from)?
             } else {
-                self.newest_timestamp(log, segment)?
+                self.times_for_search(log, segment)?.newest
             };
             greatest = greatest.max(in_segment);
         }
@@ -356,6 +381,23 @@ impl<'a> Search<'a> {
             next = header.next_offset();
         }
         if self.end.is_some_and(|end| end != next) { Err(damaged(&self.file)) } else { Ok(newest) }
+    }
+
+    /// Reads the batches that a search for a time after all indexed ones would read. It checks their CRCs, because a stored
+    /// result must stay true after the segment is healed.
+    fn checked_times(&self) -> io::Result<SegmentTimes> {
+        let mut times = SegmentTimes { newest: TimestampMs::NONE, has_untimed: false };
+        let start = self.last_time_entry_of(self.time_entries()).and_then(|last| self.entry_before(last.1));
+        self.run(start, Offset::ZERO, &mut |at, header| {
+            times.newest = times.newest.max(header.max_timestamp);
+            if header.lacks_max_timestamp() && !times.has_untimed {
+                // A correct header looks the same if compaction has removed a first record that was the newest.
+                let greatest = greatest_in_batch(self.log, &read_at(&self.file, at, header)?, Offset::ZERO);
+                times.has_untimed = !greatest.is_ok_and(|it| it <= header.max_timestamp);
+            }
+            Ok(false)
+        })?;
+        Ok(times)
     }
 
     /// Where to look for the first batch that has this time or a later one.

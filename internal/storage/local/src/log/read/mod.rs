@@ -2,6 +2,7 @@
 
 mod aborted;
 mod by_time;
+mod cached_times;
 mod content;
 mod copy;
 mod fetch;

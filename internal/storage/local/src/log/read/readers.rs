@@ -14,7 +14,7 @@ use crate::{
         damage::{DamagedFile, KnownDamage},
         epochs::Epochs,
     },
-    segment::{Segment, SegmentFiles},
+    segment::{Segment, SegmentFiles, TimesFile},
 };
 
 /// With 256 busy partitions, this many WAL files fill a response of 1 MiB.
@@ -27,6 +27,7 @@ pub(super) type Request = Box<dyn FnMut(&Readers, &Arc<Untaken>) -> bool + Send>
 #[derive(Clone)]
 pub(crate) struct Readers {
     pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) times: Arc<TimesFile>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) damage: Arc<KnownDamage>,
     pub(crate) workers: RecordWorkers,
@@ -62,6 +63,7 @@ impl Readers {
         workers: WorkerLimits,
     ) -> Self {
         Self {
+            times: Arc::new(TimesFile::new(files.disk().clone(), &files.data_dir())),
             files,
             clock,
             damage,

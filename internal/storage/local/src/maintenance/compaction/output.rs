@@ -30,6 +30,7 @@ pub(super) struct Output<'a> {
     settings: &'a LogSettings,
     reached: ActiveSegment,
     digest: Digest,
+    is_fully_timed: bool,
     batches: NewFile,
     offsets: NewFile,
     times: NewFile,
@@ -62,6 +63,7 @@ impl<'a> Output<'a> {
             settings,
             reached: ActiveSegment::empty(base),
             digest: Digest::EMPTY,
+            is_fully_timed: true,
             batches: batches?,
             offsets: offsets?,
             times: times?,
@@ -79,6 +81,7 @@ impl<'a> Output<'a> {
             self.offsets.pending.extend_from_slice(&entry);
         }
         add_batch(&mut self.reached, self.settings, &header.into(), &mut Vec::new(), &mut self.times.pending);
+        self.is_fully_timed &= !header.lacks_max_timestamp();
         self.reached.index_len = self.digest.index_len();
         while let Some(part) = bytes.split_off(..PIECE - self.batches.pending.len()) {
             self.batches.pending.extend_from_slice(part);
@@ -113,7 +116,9 @@ impl<'a> Output<'a> {
             self.cleaner.pace(OPERATION);
             new.file.sync()?;
         }
-        Ok(Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned)))
+        let segment = Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned));
+        segment.set_fully_timed(self.is_fully_timed);
+        Ok(segment)
     }
 
     /// Keeps the limit for the whole disk from deleting other records to make space for these bytes.

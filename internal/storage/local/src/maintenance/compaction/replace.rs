@@ -60,6 +60,7 @@ impl Cleaner {
             }
         })?;
         self.swap(lease, old, open, new).inspect_err(fail)?;
+        log.store_times(base);
         log.state.end_swap(lease);
         queues.retention.remove_segments(Arc::clone(log));
         Ok(len)

@@ -89,7 +89,10 @@ impl Retention {
                 return;
             }
             match work {
-                Work::All => self.delete_expired(self.logs.all()),
+                Work::All => {
+                    self.delete_expired(self.logs.all());
+                    self.prune_times();
+                }
                 Work::Remove(logs) => {
                     logs.into_iter().for_each(|log| self.remove_deleted(log));
                     self.check_disk_if_due(&mut Vec::new());
@@ -123,6 +126,13 @@ impl Retention {
         };
         self.conditions.retain(&RETENTION_FAILS, &still_fails);
         self.finish(moves);
+    }
+
+    /// Removes the cached times of the segments that are gone.
+    fn prune_times(&self) {
+        let segments = self.logs.all().iter().map(|log| log.view(|view| view.segments.len())).sum();
+        let exists = |id, base| self.logs.live(id).is_some_and(|log| log.segment_at(base).is_some());
+        self.readers.times.prune(segments, &exists);
     }
 
     /// Segments roll when their batches are written, and the batches of a quiet log can stay in the WAL for weeks. Batches
