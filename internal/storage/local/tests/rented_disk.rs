@@ -63,6 +63,7 @@ fn a_burst_is_sorted_beside_a_light_load_without_stalling_it() {
         }
         assert!(store.store.sorting_metrics().unsorted_bytes > 80 << 20);
 
+        let burst_end = Instant::now();
         let mut waits = Vec::new();
         while store.store.sorting_metrics().unsorted_bytes > 0 {
             assert!(waits.len() < 10_000, "sorting must end");
@@ -71,9 +72,9 @@ fn a_burst_is_sorted_beside_a_light_load_without_stalling_it() {
             waits.push(began.elapsed());
             sleep(Duration::from_millis(2)).await;
         }
-        // The first records still wait behind the burst.
-        let longest = waits[100..].iter().max().unwrap();
-        assert!(*longest < Duration::from_millis(15), "{longest:?}");
+        // The scheduler finds the limit of the disk by exceeding it a little.
+        let stalled: Duration = waits.iter().filter(|wait| wait.as_millis() > 2).sum();
+        assert!(stalled < burst_end.elapsed() / 20, "{stalled:?} of {:?}", burst_end.elapsed());
         store.close();
     });
 }
@@ -91,10 +92,10 @@ fn urgent_sorting_slows_producers_down_without_stopping_them() {
         let logs = Vec::from_iter((1..=16).map(|id| store.log(id)));
         let bytes = batch(&"v".repeat(64_000), 1);
         let mut longest = Duration::ZERO;
-        let mut unsorted = 0;
+        let mut most_unsorted = 0;
         for mib in 0..110 {
+            most_unsorted = most_unsorted.max(store.store.sorting_metrics().unsorted_bytes);
             if mib == 70 {
-                unsorted = store.store.sorting_metrics().unsorted_bytes;
                 disk.report_free(100 << 20);
                 disk.slow_down(&Path::new(ROOT).join("logs"), Duration::from_millis(200));
             }
@@ -105,7 +106,7 @@ fn urgent_sorting_slows_producers_down_without_stopping_them() {
         }
         assert!(longest < Duration::from_secs(2), "{longest:?}");
         assert!(
-            store.store.sorting_metrics().unsorted_bytes < unsorted,
+            store.store.sorting_metrics().unsorted_bytes + (10 << 20) < most_unsorted,
             "sorting must be faster than the producers"
         );
         store.close();

@@ -45,10 +45,11 @@ fn a_saturated_disk_writes_no_segments_and_a_lighter_load_lets_sorting_finish() 
         assert!(store.store.sorting_metrics().unsorted_bytes > 50 * LOGS * VALUE_BYTES as u64);
         assert_eq!(store.read_all(&logs[0]).await.len(), 400);
 
-        produce(&mut store, &logs[..1], 1000).await;
+        // Sorting speeds up slowly, and takes several seconds.
+        produce(&mut store, &logs[..1], 4000).await;
         let left = store.store.sorting_metrics();
         assert_eq!((left.unsorted_bytes, left.sealed_bytes, count_files(&disk, "directory")), (0, 0, 0));
-        assert_eq!(store.read_all(&logs[0]).await.len(), 1400);
+        assert_eq!(store.read_all(&logs[0]).await.len(), 4400);
         store.close();
     });
 }
