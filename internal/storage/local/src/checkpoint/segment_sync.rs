@@ -7,14 +7,14 @@ use ottla_storage::DiskFile;
 use ottla_storage_files::{disk::unless_missing, segment::Part};
 
 use crate::{
-    schedule::{Job, OPERATION},
+    schedule::{Job, OPERATION, Urgency},
     segment::SegmentFiles,
     work_queues::Dirty,
 };
 
-/// Up to this many segments and directories are synced one by one. For more, one call that syncs the whole file system is quicker.
+/// Up to this many segments and directories are synced one by one, and hardly pause. For more, one call that syncs the whole file system is quicker.
 const SINGLE_SYNCS: usize = 16;
-/// The same while the syncs are paced. That call cannot be paced, and also writes the cached data of other programs.
+/// A paced checkpoint syncs up to this many one by one. A sync of the file system is a burst, and includes the data of other programs.
 const PACED_SINGLE_SYNCS: usize = 1024;
 /// The cost of a sync: it writes metadata, and flushes the disk's cache.
 const SYNC: usize = 2 * OPERATION;
@@ -33,19 +33,18 @@ impl Dirty {
 
     fn sync_files(&self, files: &SegmentFiles, headroom: &dyn Fn() -> u64) -> io::Result<()> {
         let count = self.segments.len() + self.dirs.len();
-        let file_count = self.segments.len() * Part::ALWAYS.len();
-        let syncs = if count <= PACED_SINGLE_SYNCS { file_count + self.dirs.len() } else { 0 };
-        let mut job = files.scheduler.job(file_count * OPERATION + syncs * SYNC, headroom);
         if count > SINGLE_SYNCS {
+            let file_count = self.segments.len() * Part::ALWAYS.len();
+            let syncs = if count <= PACED_SINGLE_SYNCS { file_count + self.dirs.len() } else { 0 };
+            let mut job = files.scheduler.job(file_count * OPERATION + syncs * SYNC, headroom);
             self.write_back(files, &mut job);
-            if syncs > 0 && self.sync_singly(files, &mut || job.pace(SYNC))?
-                || self.sync_file_system(files)?
-            {
+            let is_synced = syncs > 0 && self.sync_singly(files, &mut || job.pace(SYNC))?;
+            if is_synced || self.sync_file_system(files)? {
                 return Ok(());
             }
         }
         let mut pace = || {
-            job.pace(SYNC);
+            files.scheduler.pace(SYNC, Urgency::AWAITED);
             true
         };
         self.sync_singly(files, &mut pace).map(drop)

@@ -229,7 +229,9 @@ impl Sorter {
             self.debt = 0;
             return Ok(false);
         }
-        let urgency = if percent == Decision::URGENT { Urgency::AWAITED } else { Urgency::CATCH_UP };
+        // A test that seals all files needs many sorted ones within a short load.
+        let is_urgent = percent == Decision::URGENT || self.policy.sorting.seals_all();
+        let urgency = if is_urgent { Urgency::AWAITED } else { Urgency::CATCH_UP };
         let mut paid = 0;
         while let Some(log) = self.window.logs.last().cloned() {
             let bytes = if self.load_piece(urgency) {

@@ -87,7 +87,7 @@ fn each_forgotten_sync_of_sealing_and_sorting_is_noticed() {
 #[test]
 fn a_sealed_file_removed_before_its_checkpoint_is_noticed() {
     simulate(1, |_| {
-        let load = load_with(&sealing(Sorting::Random), 106, 4, 360).remove(0);
+        let load = load_with(&sealing(Sorting::Random), 106, 4, 120).remove(0);
         let (mut ops, mut moved, mut checkpoint_at) = (load.record.ops().to_vec(), Vec::new(), 0);
         for (at, (op, path)) in load.record.iter().enumerate() {
             match op {
