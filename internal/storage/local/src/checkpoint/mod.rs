@@ -256,7 +256,6 @@ impl Checkpointer {
         let permission = self.is_full_with_sealed_files().then_some(IoPermission::UseSortingReserve);
         // Syncing many files takes long, so a helper prepares WAL files and runs the timers meanwhile.
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
-
         // If space is short, the sorter waits until this checkpoint has released sealed files.
         let headroom = || if self.files.sealed.space.is_urgent() { 0 } else { ring.headroom() };
         let written = thread::scope(|scope| {
@@ -266,7 +265,10 @@ impl Checkpointer {
                     let now = self.clock.monotonic();
                     self.durable_end.save(now, false)?;
                     self.retention_schedule.run(&self.queues.retention, now);
-                    ring.wait(if self.files.scheduler.paces(Urgency::NONE) { TICK } else { GROWTH_TICK });
+                    // The checkpoint may have ended meanwhile, and its wake-up is then lost.
+                    if !is_done.load(Ordering::Acquire) {
+                        ring.wait(if self.files.scheduler.paces(Urgency::NONE) { TICK } else { GROWTH_TICK });
+                    }
                 }
                 Ok(())
             });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::wal::Pressure;
 
-/// A checkpoint costs several operations for each changed log. So it waits for one full WAL file for this many logs.
+/// A checkpoint costs several operations for each changed log. So it waits for one full WAL file per this many of them.
 const LOGS_PER_FILE: u64 = 32;
 /// It waits for at most this many files, because a start replays them.
 const FILES_MAX: u64 = 8;

@@ -51,7 +51,6 @@ pub(crate) struct Sorter {
     pub(super) decision: Decision,
     /// How many bytes it must read or write to keep the rate of the decision.
     debt: i64,
-
     /// The oldest needed file, and the number of logs with unsorted records. Files may become free when these change.
     needed: (u64, usize),
     /// The newest sealed file, if no log needed any at the last measurement.
@@ -116,7 +115,6 @@ impl Sorter {
             self.ring.set_single_use(self.decision.postpones || load.files > 0);
             self.load = load;
         }
-
         self.debt = match self.decision.percent {
             0 => 0,
             percent => self.debt + (new_bytes as u64 * percent / 100).cast_signed(),

@@ -6,7 +6,7 @@ use ottla_storage::Clock;
 
 use super::scheduler::{OPERATION, Scheduler, Urgency};
 
-/// The latest deadline, because each thread has other work too.
+/// The latest deadline, because each thread has other work too. A job that has taken twice this time is no longer paced.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Work of a known size that must end before producers need its result.
@@ -33,10 +33,11 @@ impl Job<'_> {
     /// Plans with half of the headroom, because producers may speed up.
     pub(crate) fn urgency(&self) -> Urgency {
         let headroom = (self.headroom)() / 2;
-        if headroom == 0 {
+        let now = self.scheduler.clock.monotonic();
+        if headroom == 0 || now > self.latest_end + TIME_MAX {
             return Urgency::Now;
         }
-        let time = self.latest_end.saturating_sub(self.scheduler.clock.monotonic());
+        let time = self.latest_end.saturating_sub(now);
         let seconds = time.as_secs_f64().min(headroom as f64 / self.scheduler.commits.rate());
         Urgency::Rate((self.bytes_left as f64 / seconds) as u64)
     }

@@ -15,6 +15,7 @@ mod writeback;
 
 use std::{
     io,
+    ops::Range,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
@@ -29,7 +30,6 @@ use parking_lot::{Mutex, MutexGuard};
 use self::{checked::Checked, read_ahead_range::ReadAheadRange};
 pub(crate) use self::{
     checked::TRUST_PERIOD,
-    read_ahead_range::ReadAheadStep,
     rebuild::{extend_indexes, rebuild_closed},
     rolling::{UnflushedBatch, count_fitting, is_too_late, needs_new_segment},
     times_file::TimesFile,
@@ -304,7 +304,7 @@ impl Segment {
                 false
             }
             None => {
-                *ahead = Some(ReadAheadRange::new(from, end, until));
+                *ahead = Some(ReadAheadRange::new(from, until));
                 true
             }
         }
@@ -312,9 +312,9 @@ impl Segment {
 
     /// Returns the next step of read-ahead. `None` at the end of the range; the next reader can then start it
     /// again.
-    pub(crate) fn next_read_ahead(&self) -> Option<ReadAheadStep> {
+    pub(crate) fn next_read_ahead(&self) -> Option<Range<u64>> {
         let mut ahead = self.ahead.lock();
-        let step = ahead.as_mut().and_then(ReadAheadRange::step);
+        let step = ahead.as_ref().and_then(ReadAheadRange::step);
         if step.is_none() {
             *ahead = None;
         }

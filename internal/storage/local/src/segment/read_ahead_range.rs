@@ -1,6 +1,6 @@
 //! The range of a segment that is being read ahead of its reader.
 
-use std::mem;
+use std::ops::Range;
 
 /// The range that is being read ahead. There is at most one for each segment. A second reader elsewhere in
 /// the segment gets no read-ahead.
@@ -8,27 +8,14 @@ use std::mem;
 pub(super) struct ReadAheadRange {
     /// Everything from the reader's position up to here is checked.
     at: u64,
-    /// The system was asked to load everything up to here.
-    asked: u64,
     /// The end of the range.
     until: u64,
 }
 
-/// The next step of read-ahead.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct ReadAheadStep {
-    /// Where to continue checking batches.
-    pub(crate) at: u64,
-    /// The system was already asked to load everything up to here.
-    pub(crate) asked: u64,
-    /// The end of the range.
-    pub(crate) until: u64,
-}
-
 impl ReadAheadRange {
-    /// Begins read-ahead up to `until`, for a reader that read `from..end`.
-    pub(super) fn new(from: u64, end: u64, until: u64) -> Self {
-        Self { at: from, asked: end, until }
+    /// Begins read-ahead up to `until`, for a reader that began at `from`.
+    pub(super) fn new(from: u64, until: u64) -> Self {
+        Self { at: from, until }
     }
 
     /// Extends the range to `until` for a reader that has reached `end`. Only a reader near the range extends
@@ -50,13 +37,9 @@ impl ReadAheadRange {
         self.at = self.at.max(done);
     }
 
-    /// Returns the next step; `None` at the end of the range.
-    pub(super) fn step(&mut self) -> Option<ReadAheadStep> {
-        if self.at.min(self.asked) >= self.until {
-            return None;
-        }
-        let asked = mem::replace(&mut self.asked, self.until);
-        Some(ReadAheadStep { at: self.at, asked, until: self.until })
+    /// The part that is not checked yet, if there is one.
+    pub(super) fn step(&self) -> Option<Range<u64>> {
+        (self.at < self.until).then_some(self.at..self.until)
     }
 }
 
@@ -65,24 +48,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_range_is_asked_for_once_and_goes_on_with_its_reader() {
-        let mut ahead = ReadAheadRange::new(0, 100, 300);
-        assert_eq!(ahead.step(), Some(ReadAheadStep { at: 0, asked: 100, until: 300 }));
+    fn the_range_goes_on_with_its_reader() {
+        let mut ahead = ReadAheadRange::new(0, 300);
+        assert_eq!(ahead.step(), Some(0..300));
         ahead.came_to(180);
-        assert_eq!(ahead.step(), Some(ReadAheadStep { at: 180, asked: 300, until: 300 }));
+        assert_eq!(ahead.step(), Some(180..300));
         ahead.go_on(200, 400);
         ahead.came_to(250);
-        assert_eq!(ahead.step(), Some(ReadAheadStep { at: 250, asked: 300, until: 400 }));
+        assert_eq!(ahead.step(), Some(250..400));
         ahead.came_to(400);
         assert_eq!(ahead.step(), None);
     }
 
     #[test]
     fn a_reader_elsewhere_changes_nothing() {
-        let mut ahead = ReadAheadRange::new(1000, 1100, 1300);
+        let mut ahead = ReadAheadRange::new(1000, 1300);
         ahead.go_on(2000, 2200);
         ahead.go_on(100, 300);
-        assert_eq!(ahead.step(), Some(ReadAheadStep { at: 1000, asked: 1100, until: 1300 }));
+        assert_eq!(ahead.step(), Some(1000..1300));
         ahead.came_to(1300);
         assert_eq!(ahead.step(), None);
     }
@@ -91,18 +74,10 @@ mod tests {
     /// still get read-ahead.
     #[test]
     fn a_reader_that_has_caught_up_is_read_ahead_for() {
-        let mut ahead = ReadAheadRange::new(0, 100, 300);
+        let mut ahead = ReadAheadRange::new(0, 300);
         assert!(ahead.step().is_some());
         ahead.came_to(800);
         ahead.go_on(800, 1000);
-        assert_eq!(ahead.step(), Some(ReadAheadStep { at: 800, asked: 300, until: 1000 }));
-    }
-
-    #[test]
-    fn what_is_checked_already_is_only_asked_for() {
-        let mut ahead = ReadAheadRange::new(0, 100, 300);
-        ahead.came_to(500);
-        assert_eq!(ahead.step(), Some(ReadAheadStep { at: 500, asked: 100, until: 300 }));
-        assert_eq!(ahead.step(), None);
+        assert_eq!(ahead.step(), Some(800..1000));
     }
 }

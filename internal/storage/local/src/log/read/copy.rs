@@ -108,7 +108,8 @@ impl LocalLog {
 
     fn read_verified(&self, segment: &Arc<Segment>, offset: Offset) -> Result<Vec<u8>, SegmentError> {
         let (readers, len) = (&self.readers, segment.len());
-        let file = readers.open_log(segment)?.with_urgency(Urgency::CATCH_UP);
+        let mut file = readers.open_log(segment)?;
+        file.set_urgency(Urgency::CATCH_UP);
         let index = readers.index(segment, Part::Index)?;
         let seek = Seek::waiting(&file, index.as_ref());
         let read = |FoundBatch { at, header, .. }| {

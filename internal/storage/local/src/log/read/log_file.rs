@@ -78,8 +78,8 @@ impl Readers {
 
 impl LogFile {
     /// Sets how urgent the reads are.
-    pub(crate) fn with_urgency(self, urgency: Urgency) -> Self {
-        Self { urgency, ..self }
+    pub(crate) fn set_urgency(&mut self, urgency: Urgency) {
+        self.urgency = urgency;
     }
 
     /// Whether a range was checked, and has been in the page cache since.
@@ -169,14 +169,6 @@ impl DiskFile for LogFile {
     fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.forget_evicted(at, buf.len() as u64);
         self.inner.read_at_nowait(buf, at)
-    }
-
-    fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
-        if self.scheduler.paces(self.urgency) {
-            return Ok(());
-        }
-        self.forget_evicted(at, len);
-        self.inner.start_reading(at, len)
     }
 
     fn len(&self) -> io::Result<u64> {

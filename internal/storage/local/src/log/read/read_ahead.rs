@@ -4,7 +4,7 @@
 //! Only the page cache holds the bytes that were read ahead. Read-ahead starts when a read reaches the end of
 //! the checked bytes.
 
-use std::{io, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
 use ottla_records::BatchHeader;
 use ottla_storage::DiskFile;
@@ -12,8 +12,7 @@ use ottla_storage::DiskFile;
 use super::{content::BatchChecker, readers::Readers};
 use crate::{
     log::{LocalLog, epochs::Epochs},
-    schedule::Urgency,
-    segment::{ReadAheadStep, Segment},
+    segment::Segment,
 };
 
 /// The most bytes to read ahead. The limit is also twice the length of the last read.
@@ -47,22 +46,18 @@ impl Readers {
         }
     }
 
-    /// Checks the first batches in the range, while the system loads the next ones. Returns where the
+    /// Checks the first batches in the range. Returns where the
     /// next step begins, or `None` if a batch is damaged or the ones before it are no longer trusted.
     fn read_ahead_step(
         &self,
         segment: &Arc<Segment>,
         epochs: &Epochs,
-        step: ReadAheadStep,
+        step: Range<u64>,
     ) -> io::Result<Option<u64>> {
-        let checked_end = segment.checked().end_of(step.at);
+        let checked_end = segment.checked().end_of(step.start);
         let file = self.open_log(segment)?;
-        // The kernel's own read-ahead is faster, because it uses large pages. But it cannot be paced.
-        if self.files.scheduler.paces(Urgency::AWAITED) {
-            file.start_reading(step.asked, step.until.saturating_sub(step.asked))?;
-        }
         let Some((at, next)) = checked_end else { return Ok(None) };
-        if at >= step.until {
+        if at >= step.end {
             return Ok(Some(at));
         }
         let mut bytes = vec![0; STEP.min(usize::try_from(segment.len() - at).unwrap_or(STEP))];

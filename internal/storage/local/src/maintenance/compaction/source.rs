@@ -54,7 +54,7 @@ impl<'a> Source<'a> {
             cleaner,
             log,
             closed,
-            file: cleaner.readers.open_log(&closed.segment)?.with_urgency(cleaner.urgency()),
+            file: cleaner.readers.open_log(&closed.segment)?,
             digest: Digest::EMPTY,
             log_start,
             at: 0,
@@ -129,6 +129,7 @@ impl<'a> Source<'a> {
             }
             self.buffer.resize(len.max(WINDOW.min((self.closed.segment.len() - self.at) as usize)), 0);
             self.cleaner.allow(self.buffer.len() - have)?;
+            self.file.set_urgency(self.cleaner.urgency());
             if have + self.file.read_at(&mut self.buffer[have..], self.at + have as u64)? < self.buffer.len()
             {
                 return Err(self.damaged(&"the file ends too early"));

@@ -248,7 +248,8 @@ impl<'a> FileReader<'a> {
     }
 
     fn verify_segment(&mut self, segment: &Arc<Segment>, copied: u64) -> io::Result<bool> {
-        let file = self.readers.open_log(segment)?.with_urgency(Urgency::Now);
+        let mut file = self.readers.open_log(segment)?;
+        file.set_urgency(Urgency::Now);
         let walk = Walk::new(&file, self.local.len, self.next_batch.1).starting_at(self.next_batch.0);
         let mut walk = walk.with_gaps(segment.has_gaps()).with_list(self.readers.batch_list(segment)?);
         let mut is_intact = true;
