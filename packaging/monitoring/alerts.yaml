@@ -20,7 +20,7 @@ groups:
       - alert: OttlaWarning
         expr: >-
           ottla_condition_info{severity="warning",
-          code!~"certificate-expires|compaction-fails|disk-almost-full|group-memory|memory-waits|storage-behind",
+          code!~"certificate-expires|compaction-fails|disk-almost-full|group-memory|memory-waits",
           code!~"merging-behind|open-files|refused-connections|transaction-long"}
         for: 5m
         labels: { severity: warning }

@@ -10,10 +10,7 @@ use std::{
 
 use ottla_budget::{Headroom, LONG_WAIT, Waiter, report_long_wait};
 use ottla_lean::LeanSort;
-use ottla_storage::conditions::{
-    Case,
-    causes::{MEMORY_WAITS, STORAGE_BEHIND},
-};
+use ottla_storage::conditions::{Case, causes::MEMORY_WAITS};
 
 use crate::{Env, metrics::ConnectionUsage};
 
@@ -55,14 +52,9 @@ impl Env {
             let is_behind_records = share == MemoryFor::Requests && self.is_storage_memory_short();
             let share = if is_behind_records { MemoryFor::Records } else { share };
             let (name, holders) = (share.name(), self.holders(share));
-            if share == MemoryFor::Records {
-                let detail = format!("a client has waited {LONG_WAIT:?}, and {holders}");
-                self.conditions.raise(&STORAGE_BEHIND, Case::of_broker(&detail));
-            } else {
-                let detail =
-                    format!("a client has waited {LONG_WAIT:?} for {name} (memory.budget): {holders}");
-                self.conditions.raise(&MEMORY_WAITS, Case::new(name, &detail));
-            }
+
+            let detail = format!("a client has waited {LONG_WAIT:?} for {name} (memory.budget): {holders}");
+            self.conditions.raise(&MEMORY_WAITS, Case::new(name, &detail));
         }
         self.metrics.long_memory_waits.add(1);
     }

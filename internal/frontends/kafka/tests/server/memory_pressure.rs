@@ -112,7 +112,7 @@ fn a_wide_response_waits_for_its_memory() {
 }
 
 #[test]
-fn a_wait_for_the_disk_is_not_blamed_on_memory() {
+fn a_wait_for_the_memory_of_records_names_the_disk() {
     let (broker, clock) = TestBroker::with_clock(&[]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let slow_disk = async { tokio::time::sleep(ottla_budget::LONG_WAIT * 2).await };
@@ -120,6 +120,5 @@ fn a_wait_for_the_disk_is_not_blamed_on_memory() {
         tokio::time::pause();
         broker.broker().env().wait_for_memory(MemoryFor::Records, slow_disk).await;
     });
-    assert!(broker.cases("memory-waits").is_empty());
-    broker.expect_passing_case(&clock, "storage-behind", "wait for the disk");
+    broker.expect_passing_case(&clock, "memory-waits", "wait for the disk");
 }

@@ -44,18 +44,9 @@ pub static MEMORY_WAITS: Cause = Cause {
     severity: Severity::Warning,
     what: "Clients wait for memory.",
     why: "Their requests are late, and can time out.",
-    fix: "Fix the slow clients or downloads that hold it, or restart the broker with a larger budget:",
+    fix: "If records wait for the disk or the bucket, check its throughput and IOPS limit: more memory helps only with \
+          short bursts. Otherwise fix the slow clients, or restart the broker with a larger budget:",
     command: LARGER_BUDGET,
-    ends_after: AFTER_REFUSAL,
-};
-pub static STORAGE_BEHIND: Cause = Cause {
-    code: "storage-behind",
-    severity: Severity::Warning,
-    what: "Records arrive faster than the storage takes them.",
-    why: "Producers wait, and their requests can time out.",
-    fix: "Check the disk's free space, throughput and IOPS limit, or a cluster's bucket and database. Use faster \
-          storage, or compress the records. More memory helps only with short bursts.",
-    command: None,
     ends_after: AFTER_REFUSAL,
 };
 
