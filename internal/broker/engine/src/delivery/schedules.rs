@@ -70,7 +70,8 @@ impl Delivery {
             let mut paused = SortedMap::new();
             loop {
                 let mut has_more = false;
-                paused.retain(|_, until| *until > self.env.clock.monotonic());
+                // A step after a pause claims the position again. That would make the cancellation of a full schedule fail.
+                paused.retain(|_, until| self.waiting.is_full() || *until > self.env.clock.monotonic());
                 for (key, source) in &sources {
                     if paused.contains_key(key) {
                         continue;
