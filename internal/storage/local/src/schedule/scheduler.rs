@@ -50,7 +50,7 @@ pub(crate) enum Urgency {
 impl Urgency {
     pub(crate) const NONE: Self = Self::TimesProducers(0);
     /// For work that reads and writes each new byte, and must still catch up.
-    pub(crate) const CATCH_UP: Self = Self::TimesProducers(3);
+    pub(crate) const CATCH_UP: Self = Self::TimesProducers(4);
     /// For work that a client waits for. It hardly pauses, but commits can pass between its pieces.
     pub(crate) const AWAITED: Self = Self::Rate(1 << 30);
 }
@@ -191,7 +191,7 @@ mod tests {
     fn work_without_a_deadline_speeds_up_until_a_commit_stalls() {
         let (mut budget, commits) = (Budget::default(), Commits::default());
         let mut next_second = || mib_in_a_second(&mut budget, PIECE, Urgency::NONE, &commits);
-        assert_eq!([(); 4].map(|()| next_second()), [18, 23, 30, 39]);
+        assert_eq!([(); 4].map(|()| next_second()), [18, 23, 30, 38]);
         commits.begin();
         commits.end(0, Duration::ZERO, WINDOW);
         assert_eq!(next_second(), 25);
