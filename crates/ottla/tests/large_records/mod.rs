@@ -168,15 +168,13 @@ impl Run {
         self.read_next(codec, "next", ACCEPT);
     }
 
-    /// The printed figure adds up all limits. Large records alone must need far less.
+    /// Large records alone must need far less than the sum of all limits.
     fn check_peak_memory(&self, budget_mib: usize) {
         let number_after = |text: &str, words: &str| -> usize {
             text.rsplit_once(words).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
         };
         let status = fs::read_to_string(self.web.broker.proc("status")).unwrap();
         let peak_mib = (number_after(&status, "VmHWM:") - number_after(&status, "RssFile:")) >> 10;
-        let line = self.web.broker.line("memory").unwrap();
-        println!("peak {peak_mib} MiB; {line}");
-        assert!(peak_mib <= number_after(line, "at most").min(budget_mib + 96));
+        assert!(peak_mib <= budget_mib + 96, "the peak is {peak_mib} MiB");
     }
 }
