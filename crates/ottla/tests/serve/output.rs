@@ -81,7 +81,11 @@ fn a_stalled_reader_loses_counted_lines_but_none_of_the_audit_log() {
 
 #[test]
 fn a_closed_reader_is_reported() {
-    let web = start(io::pipe().unwrap().1);
+    let (reader, mut writer) = io::pipe().unwrap();
+    let web = start(writer.try_clone().unwrap());
+    drop(reader);
+    // A process that another test is starting holds a copy of the reader until its `exec`.
+    assert!(eventually(|| writer.write(b"\n").is_err()));
     create(&mut web.broker.client(), "a");
     assert!(eventually(|| dropped(&web) > 0 && has_condition(&web, "log-lines-dropped")));
     web.broker.stop(Signal::TERM);
