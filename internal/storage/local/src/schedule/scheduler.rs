@@ -36,7 +36,7 @@ pub(crate) struct Scheduler {
     signal: Signal,
 }
 
-/// The least speed of some work.
+/// The minimum rate of a kind of work.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Urgency {
     /// The work has no deadline, but must be this many times as fast as the producers.
@@ -70,7 +70,7 @@ impl Scheduler {
         RunningCommit { scheduler: self.clone(), bytes: bytes as u64, began: self.clock.monotonic() }
     }
 
-    /// Whether such work must give way to commits now. Nothing must while producers are idle, or under heavy load.
+    /// Whether such work must give way to commits now. No work is paced while producers are idle, or under heavy load.
     pub(crate) fn paces(&self, urgency: Urgency) -> bool {
         urgency != Urgency::Now && !self.commits.are_heavy() && !self.commits.are_idle(self.clock.monotonic())
     }

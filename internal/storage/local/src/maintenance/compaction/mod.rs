@@ -54,7 +54,7 @@ use crate::{
 
 /// The longest pause while a log waits for a checkpoint.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
-/// Passes grow longer if the cleaner falls behind. Each time this passes, its least speed grows by that of the producers.
+/// Passes grow longer if the cleaner falls behind. After each such interval, its minimum rate grows by the rate of the producers.
 const SPEED_UP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a round, or the shortening of a segment, ended early.
