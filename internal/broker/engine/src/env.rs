@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use ottla_budget::{Budget, Headroom};
+use ottla_budget::{Budget, Headroom, RAISE_BUDGET};
 use ottla_records::TimestampMs;
 use ottla_storage::{
     BackupStatus, Clock, DamageReport, Random, SortingMetrics, Storage, StorageMetrics, TimeJudge,
@@ -68,9 +68,7 @@ impl Env {
     pub(crate) fn check_growth(&self, kind: &str, before: usize, after: usize) -> Result<(), String> {
         let most = self.settings().memory.stored;
         if after > before && after > most {
-            return Err(format!(
-                "all {kind} may take at most {most} bytes: remove some, or raise memory.budget"
-            ));
+            return Err(format!("all {kind} may take at most {most} bytes: remove some, or {RAISE_BUDGET}"));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_budget::RegistryPlan;
+use ottla_budget::{RAISE_BUDGET, RegistryPlan};
 use ottla_lean::{boxed, task::spawn};
 use ottla_schema::Definition;
 use ottla_storage::{BoxFuture, SchemaChange, SchemaRow, StateStoreError, Storage};
@@ -205,9 +205,9 @@ impl Registry {
 
     pub(crate) fn check_space(&self, index: &Index) -> Result<(), Error> {
         if index.bytes >= self.index_bytes_max {
-            return Err(Code::NotPermitted.because(
-                "the registry has used up its memory; raise memory.budget, or delete subjects permanently",
-            ));
+            return Err(Code::NotPermitted.because(format!(
+                "the registry has used up its memory; delete subjects permanently, or {RAISE_BUDGET}"
+            )));
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::{fmt::Display, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{StatusCode, body::Body};
-use ottla_budget::{Budget, Headroom, MemoryPlan, Reservation};
+use ottla_budget::{Budget, Headroom, MemoryPlan, RAISE_BUDGET, Reservation};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout},
@@ -109,7 +109,7 @@ pub(crate) async fn read(
             return Err(Error::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!(
-                    "the body may have at most {most} bytes; for records, a larger memory.budget raises the limit"
+                    "the body may have at most {most} bytes; for larger bodies with records, {RAISE_BUDGET}"
                 ),
             ));
         }

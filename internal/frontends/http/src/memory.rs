@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use ottla_budget::{Budget, MemoryPlan, Reservation};
+use ottla_budget::{Budget, MemoryPlan, RAISE_BUDGET, Reservation};
 use tokio::{runtime::Handle, time::sleep};
 
 use crate::reply::Error;
@@ -13,8 +13,6 @@ pub(crate) const UNCOUNTED_BYTES: usize = 256 << 10;
 /// How often a request asks for memory, and the pause in between.
 const MEMORY_ATTEMPTS: usize = 100;
 pub(crate) const MEMORY_PAUSE: Duration = Duration::from_millis(10);
-const SHORT_OF_MEMORY: &str =
-    "the broker is short of memory; try again, or raise memory.budget if the host has room";
 
 /// Takes memory from the budget, but leaves a quarter to Kafka clients.
 pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
@@ -29,14 +27,15 @@ pub(crate) fn reserve_response(
 ) -> Result<Reservation, Error> {
     let counted = bytes.saturating_sub(UNCOUNTED_BYTES);
     if counted > memory.total().saturating_sub(plan.responses_headroom) {
-        let why = "the response needs too much memory; ask for fewer items, or raise memory.budget";
+        let why = format!("the response needs too much memory; ask for fewer items, or {RAISE_BUDGET}");
         return Err(Error::new(StatusCode::INSUFFICIENT_STORAGE, why));
     }
     try_reserve(memory, counted)
 }
 
 pub(crate) fn short_of_memory() -> Error {
-    Error { is_short_of_memory: true, ..Error::unavailable(SHORT_OF_MEMORY) }
+    let why = format!("the broker is short of memory; try again, or {RAISE_BUDGET}");
+    Error { is_short_of_memory: true, ..Error::unavailable(why) }
 }
 
 /// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.

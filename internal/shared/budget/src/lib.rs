@@ -24,7 +24,7 @@ pub use headroom::{Headroom, Host, HostUsage, NoHeadroom, SMALL_WORK_BYTES};
 pub use holders::as_own_holder;
 pub use plan::{
     BUDGET_BYTES_MIN, BucketPlan, ClusterPlan, CompactionPlan, GatewayPlan, MemoryPlan, MqttPlan,
-    PROGRAM_BYTES, RegistryPlan, UNTAKEN_BYTES_PER_READER,
+    PROGRAM_BYTES, RAISE_BUDGET, RegistryPlan, UNTAKEN_BYTES_PER_READER,
 };
 pub use pool::{Budget, Reservation};
 pub use untaken::{Receipt, Untaken};

@@ -2,6 +2,7 @@
 //!
 //! Only growth is refused. So a broker opens more topics than its limit allows, and clients can then delete some.
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_storage::conditions::Case;
 
 use super::{Catalog, CreateError, causes::TOO_MANY_PARTITIONS};
@@ -80,7 +81,7 @@ impl Catalog {
             Some(&limit) if limit < share => {
                 (limit, "let the broker's process have more memory beside memory.budget")
             }
-            _ => (share, "raise memory.budget"),
+            _ => (share, RAISE_BUDGET),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Errors of requests to groups.
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_coordinator::{classic, consumer, share, streams};
 use ottla_storage::StateStoreError;
 use thiserror::Error;
@@ -29,9 +30,7 @@ pub enum GroupError {
     OtherKind,
     #[error("there is no such group")]
     NotFound,
-    #[error(
-        "groups have reached their memory limit (three sixteenths of memory.budget); a larger budget raises it"
-    )]
+    #[error("groups have reached their memory limit (three sixteenths of the budget); {RAISE_BUDGET}")]
     NoMemory,
     /// Groups need more memory, which will be free shortly. The same request will then succeed.
     #[error("memory for groups is temporarily short; try again")]

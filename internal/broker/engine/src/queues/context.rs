@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_budget::{Budget, Reservation};
+use ottla_budget::{Budget, RAISE_BUDGET, Reservation};
 use ottla_coordinator::share::NotHeld;
 use ottla_storage::{ReadError, StateStoreError};
 use thiserror::Error;
@@ -17,7 +17,7 @@ pub enum QueueError {
     NotHeld(#[from] NotHeld),
     #[error("there is no such share group")]
     NoGroup,
-    #[error("queues have reached their memory limit (an eighth of memory.budget); a larger budget raises it")]
+    #[error("queues have reached their memory limit (an eighth of the budget); {RAISE_BUDGET}")]
     NoMemory,
     /// No call returns this. Programs for release 0.3 may name it.
     #[error("the scheduled records and dead letters that wait have reached queue.waiting.bytes")]

@@ -34,6 +34,7 @@ mod upkeep;
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{Now, Refusal},
@@ -73,7 +74,7 @@ pub enum TransactionError {
     #[error("open transactions have reached their memory limit (a sixteenth of memory.budget)")]
     NoMemory,
     /// The transaction would have more partitions than this.
-    #[error("a transaction may have at most {0} partitions; a larger memory.budget raises the limit")]
+    #[error("a transaction may have at most {0} partitions; for more, {RAISE_BUDGET}")]
     TooLarge(usize),
     /// The group refuses the offsets.
     #[error(transparent)]

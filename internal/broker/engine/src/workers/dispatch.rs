@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_budget::Reservation;
+use ottla_budget::{RAISE_BUDGET, Reservation};
 use ottla_coordinator::share::CHOSEN_TIME_MAX;
 use ottla_lean::{SortedMap, SortedSet, boxed, task::spawn_local};
 use ottla_records::TopicId;
@@ -315,7 +315,7 @@ impl Workers {
             }
             sleep(SHORT_PAUSE).await;
         }
-        Err(WorkError::Unavailable("the broker is short of memory; try again, or raise memory.budget".into()))
+        Err(WorkError::Unavailable(format!("the broker is short of memory; try again, or {RAISE_BUDGET}")))
     }
 
     async fn call(

@@ -2,6 +2,7 @@
 
 use std::{ops::Bound, sync::Arc};
 
+use ottla_budget::RAISE_BUDGET;
 use serde_json::json;
 use tokio::task::yield_now;
 
@@ -39,7 +40,7 @@ impl Page {
     fn push(&mut self, item: &str) -> Result<(), Error> {
         if self.json.len() > self.bytes_max {
             return Err(Code::TooLarge.because(format!(
-                "the list has more than {} bytes; ask for a part with offset and limit, or raise memory.budget",
+                "the list has more than {} bytes; ask for a part with offset and limit, or {RAISE_BUDGET}",
                 self.bytes_max
             )));
         }

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use hyper::StatusCode;
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     coordinator::transaction::{Record, State, Transaction},
     rules::{Operation, ResourceKind},
@@ -53,7 +54,9 @@ pub(crate) async fn list(request: Request) -> Answer {
         ControlFlow::Continue(())
     };
     if broker.transactions().list_all_transactions(add).await?.is_break() {
-        return Err(Error::unavailable("the list is too long; give search or state, or raise memory.budget"));
+        return Err(Error::unavailable(format!(
+            "the list is too long; give search or state, or {RAISE_BUDGET}"
+        )));
     }
     let now = broker.clock().wall();
     let rank = |(at, it): (usize, &TransactionOverview)| match sort {

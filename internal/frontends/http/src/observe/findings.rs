@@ -2,6 +2,7 @@
 
 use std::collections::BinaryHeap;
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Broker,
     conditions::{ShownCase, ShownCondition},
@@ -122,7 +123,7 @@ impl Findings<'_> {
     fn group_limit(&mut self, lag: &LagSnapshot) {
         if lag.is_incomplete {
             let detail = format!(
-                "Lists and metrics cover only the first {} groups. Delete unused groups, or restart the broker with a larger budget.",
+                "Lists and metrics cover only the first {} groups. Delete unused groups, or {RAISE_BUDGET}.",
                 lag.groups.len()
             );
             self.add(

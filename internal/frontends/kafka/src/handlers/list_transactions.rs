@@ -3,6 +3,7 @@
 
 use std::{collections::HashSet, ops::ControlFlow};
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     coordinator::transaction::State,
     rules::{Operation, ResourceKind},
@@ -75,7 +76,7 @@ pub(crate) async fn answer(
             // No condition: only tools ask for this list, and their user sees the error.
             broker.notices().failed(
                 "listing transactions",
-                &"the response would be too large: use a filter, or raise memory.budget",
+                &format!("the response would be too large: use a filter, or {RAISE_BUDGET}"),
             );
             ErrorCode::INVALID_REQUEST
         }

@@ -12,6 +12,7 @@
 
 use std::collections::{HashMap, HashSet, hash_map::Entry};
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Topics,
     coordinator::{MemberEpoch, MemberId},
@@ -312,7 +313,9 @@ impl Fetch {
             // The client can ask for this group alone.
             Failed::TooLarge if self.listed.len() > 1 => ErrorCode::INVALID_REQUEST,
             Failed::TooLarge => {
-                let why = "the response would exceed an eighth of memory.budget: raise it, or request fewer partitions at a time";
+                let why = format!(
+                    "the response would exceed an eighth of the budget: request fewer partitions at a time, or {RAISE_BUDGET}"
+                );
                 broker.failures().refused_request("returning committed offsets", &why);
                 ErrorCode::INVALID_REQUEST
             }

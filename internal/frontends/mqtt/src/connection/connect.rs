@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, future::poll_fn, rc::Rc, sync::Arc, time::Duration};
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Refused, RefusedFor,
     metrics::{ClientNames, Listed},
@@ -359,7 +360,7 @@ fn admit(
     let arrival =
         Arrival { key: key.clone(), token, clean_start, expiry, will: will.transpose()?, link: link.clone() };
     let full = || {
-        let why = "there is no memory for another client; raise memory.budget";
+        let why = format!("there is no memory for another client; {RAISE_BUDGET}");
         server.broker().failures().refused_request("connecting an MQTT client", &why);
         Ending::Refused(Reason::QUOTA_EXCEEDED, why.into())
     };

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Refused, RefusedFor,
     metrics::{ClientNames, RefusedMessage},
@@ -336,7 +337,7 @@ impl Client {
             && session.receipts.open.len() >= RECEIPTS_MIN
             && !server.memory.has_space(Use::Clients, 0)
         {
-            let why = "there is no memory for more unreleased messages; raise memory.budget";
+            let why = format!("there is no memory for more unreleased messages; {RAISE_BUDGET}");
             return Err((RefusedFor::Storage, (self.shortage(), why.into())));
         }
         let (name, key) = server.config.routes.topic_and_key(message.topic);
@@ -411,7 +412,7 @@ impl Client {
             if message.topic.len() > known.len()
                 && !self.server.memory.has_space(Use::Clients, message.topic.len())
             {
-                let why = "there is no memory for another topic alias; raise memory.budget";
+                let why = format!("there is no memory for another topic alias; {RAISE_BUDGET}");
                 self.server.broker().failures().refused_request("adding an MQTT topic alias", &why);
                 return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, why.into()));
             }

@@ -1,5 +1,6 @@
 //! A client's subscriptions, and the messages that it gets.
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::failures::UNDELIVERED_RECORDS;
 use ottla_mqtt_protocol::{
     Ack, Filters, Property, Reason, RetainHandling, Version,
@@ -127,7 +128,7 @@ impl Client {
         subscription.options.retain_as_published |= self.is_bridge;
         let Subscription { options, identifier, .. } = subscription;
         let is_new = hub.subscribe(self.session, subscription).inspect_err(|_| {
-            let why = "there is no memory for it; raise memory.budget";
+            let why = format!("there is no memory for it; {RAISE_BUDGET}");
             self.server.broker().failures().refused_request("adding an MQTT subscription", &why);
         })?;
         self.has_no_local |= options.no_local;

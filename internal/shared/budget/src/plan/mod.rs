@@ -15,6 +15,8 @@ const REST_BYTES_MIN: usize = 24 * MIB;
 
 /// The smallest `memory.budget`.
 pub const BUDGET_BYTES_MIN: u64 = 32 << 20;
+/// The advice in an error text. A larger budget is safe only on a host that can hold it.
+pub const RAISE_BUDGET: &str = "raise memory.budget, on a host with twice that memory";
 /// The resident memory of the code, the stacks and the fixed caches.
 pub const PROGRAM_BYTES: u64 = 32 << 20;
 /// A thread that reads the disk pauses while its [untaken](crate::Untaken) results have more bytes than this.

@@ -4,6 +4,7 @@
 
 use std::{borrow::Cow, collections::HashMap, sync::Arc, time::Duration};
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Broker,
     registry::{self, Version, find_version},
@@ -103,7 +104,7 @@ impl<'a> Encoder<'a> {
         }
         self.work_bytes = self.work_bytes.max(self.writers[&choice].memory_for(data.json.get()));
         if self.work_bytes > self.broker.workers().limits().large {
-            return Err(too_large("its JSON needs too much memory; raise memory.budget"));
+            return Err(too_large(&format!("its JSON needs too much memory; {RAISE_BUDGET}")));
         }
         Ok(())
     }
@@ -144,9 +145,9 @@ impl<'a> Encoder<'a> {
     fn count(&mut self, bytes: usize) -> Result<(), Error> {
         self.added_bytes += bytes;
         if self.added_bytes > self.broker.memory().total() / 3 {
-            return Err(too_large(
-                "the schemas and the encoded records need too much memory; send fewer records, or raise memory.budget",
-            ));
+            return Err(too_large(&format!(
+                "the schemas and the encoded records need too much memory; send fewer records, or {RAISE_BUDGET}"
+            )));
         }
         Ok(())
     }

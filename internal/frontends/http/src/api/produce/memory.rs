@@ -1,7 +1,7 @@
 //! Counts the memory that a request takes in addition to its body. Only a request that can fit is told to try again.
 
 use hyper::StatusCode;
-use ottla_budget::{Budget, Reservation};
+use ottla_budget::{Budget, RAISE_BUDGET, Reservation};
 use ottla_engine::Broker;
 
 use crate::{
@@ -46,9 +46,9 @@ impl<'a> RequestMemory<'a> {
         self.bytes += bytes;
         let needed = self.bytes.saturating_sub(UNCOUNTED_BYTES).next_multiple_of(PIECE_BYTES);
         if needed > self.held_max {
-            return Err(too_large(
-                "the request needs too much memory; send fewer records, or raise memory.budget",
-            ));
+            return Err(too_large(&format!(
+                "the request needs too much memory; send fewer records, or {RAISE_BUDGET}"
+            )));
         } else if needed > self.held.bytes() {
             self.held.merge(take(self.budget, needed - self.held.bytes())?);
         }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     coordinator::{
         MemberEpoch,
@@ -159,7 +160,7 @@ async fn status(context: &Context, status: Status) -> wire::Status {
         Status::WronglyPartitioned(detail) => (2, detail),
         Status::MissingInternal(topics) => (3, internal_topics::create(context, &topics).await),
         Status::Shutdown(member) => (4, format!("member {member} has asked the application to shut down")),
-        Status::NoMemory => (5, "the broker has no memory for further tasks: raise memory.budget".into()),
+        Status::NoMemory => (5, format!("the broker has no memory for further tasks: {RAISE_BUDGET}")),
         Status::Delayed => (5, "the broker waits for more members before it assigns tasks".into()),
     };
     wire::Status { status_code, status_detail: reason(&detail).unwrap_or_default(), ..Default::default() }

@@ -66,14 +66,15 @@ const OVERSIZED: Fault = Fault {
     severity: Status::Problem,
     what: "Scheduled records or dead letters are too large to reach their topic.",
     why: "Nobody gets them. The broker keeps them.",
-    fix: "Restart the broker with a larger budget, and raise socket.request.max.bytes if you have lowered it:",
+    fix: "Restart the broker with a larger budget, on a host with twice that memory. Raise socket.request.max.bytes too, if you \
+          have lowered it:",
 };
 const MEMORY: Fault = Fault {
     code: "queue-memory",
     severity: Status::Warning,
     what: "Queues have used up most of their memory.",
     why: "At the limit, further partitions deliver nothing until others have finished their backlog.",
-    fix: "Restart the broker with a larger budget:",
+    fix: "Restart the broker with a larger budget, on a host with twice that memory:",
 };
 const SPACE: Fault = Fault {
     code: "queue-space",
