@@ -45,8 +45,8 @@ pub(super) struct Input<'a> {
     own: Option<Own>,
     /// Whether the next records found no memory in time.
     must_spool: bool,
-    /// Whether the client produces with `acks=0`, so that it would not send refused records again.
-    pub(super) is_unacknowledged: bool,
+    /// Whether the client is known to send refused records again. With `acks=0`, it does not.
+    pub(super) awaits_acks: bool,
     /// The memory for what was decoded of the current frame, if it is read in parts.
     decoded: Vec<Reservation>,
     read_size: ReadSize,
@@ -73,7 +73,7 @@ impl<'a> Input<'a> {
             ahead_memory,
             own: None,
             must_spool: false,
-            is_unacknowledged: false,
+            awaits_acks: false,
             decoded,
             read_size,
             pace,
@@ -229,7 +229,7 @@ impl<'a> Input<'a> {
     /// need the request, so the connection closes, and the client sends them again. With `acks=0`, they are only delayed.
     async fn admit(&self, len: usize) -> Result<(), Ended> {
         match self.limits.memory.headroom.admit(len).await {
-            Err(why) if !self.is_unacknowledged && self.own.as_ref().is_some_and(|own| own.has_records) => {
+            Err(why) if self.awaits_acks && self.own.as_ref().is_some_and(|own| own.has_records) => {
                 Err(Ended::misbehaved("no memory on the host", why.to_string()))
             }
             _ => Ok(()),

@@ -135,9 +135,9 @@ impl<'a> Requests<'a> {
             match self.input.try_take_in_place(len).await? {
                 Some(frame) => frame,
                 None => {
-                    // If `acks` has not arrived yet, that of the previous large request counts.
+                    // If `acks` has not arrived yet, that of the previous large request counts. A first request is not refused.
                     if let Some(is_zero) = has_acks_zero(self.input.peek(2).await?) {
-                        self.input.is_unacknowledged = is_zero;
+                        self.input.awaits_acks = !is_zero;
                     }
                     self.read_whole(len, self.input.records()).await?
                 }

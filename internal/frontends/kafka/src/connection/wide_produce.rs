@@ -83,7 +83,7 @@ impl Wide<'_, '_> {
             self.part.transactional_id = self.fields.string().await?;
         }
         self.part.acks = i16::from_be_bytes(self.fields.array().await?);
-        self.fields.input.is_unacknowledged = self.part.acks == 0;
+        self.fields.input.awaits_acks = self.part.acks != 0;
         self.part.timeout_ms = i32::from_be_bytes(self.fields.array().await?);
         for _ in 0..self.fields.count(size_of::<TopicProduceData>()).await? {
             let mut topic = TopicProduceData::default();

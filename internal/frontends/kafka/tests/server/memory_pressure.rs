@@ -1,6 +1,6 @@
 //! A broker whose host claims to be full. `compat/memory-limit/run` tests real limits.
 
-use std::thread;
+use std::{sync::atomic::Ordering, thread};
 
 use ottla_budget::{Host, HostUsage};
 use ottla_engine::{MemoryFor, headroom};
@@ -9,9 +9,10 @@ use ottla_protocol::{
     messages::{
         delete_topics::DeleteTopicsRequest,
         fetch::{FetchPartition, FetchRequest, FetchTopic},
+        produce::ProduceRequest,
     },
 };
-use ottla_testing_internal::{TestBroker, TestClient, eventually};
+use ottla_testing_internal::{TestBroker, TestClient, eventually, request_frame};
 
 use crate::{
     memory::large_batch,
@@ -79,6 +80,23 @@ fn a_full_host_refuses_large_work_and_serves_the_rest() {
         check_produced(&mut client, &topic, LARGE, offset);
         assert_eq!(consumer.call(11, &fetch(PARTITIONS)).responses.len(), 1);
     }
+}
+
+#[test]
+fn a_full_host_keeps_records_without_acks_whose_header_arrives_in_pieces() {
+    let broker = TestBroker::in_memory(&[]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "a", 1, &[]);
+    headroom(broker.broker().env()).watch(Box::new(UsedMib(127)));
+    let request = ProduceRequest { acks: 0, ..produce_request(9, &topic, &[(0, large_batch(LARGE, 7))]) };
+    let frame = request_frame(0, 9, &request);
+    client.write(&frame[..8]);
+    assert!(eventually(|| {
+        let connections = broker.broker().metrics().connections.all();
+        connections.iter().any(|it| it.usage.request_bytes.load(Ordering::Relaxed) > LARGE)
+    }));
+    client.write(&frame[8..]);
+    check_produced(&mut client, &topic, SMALL, 1);
 }
 
 #[test]
