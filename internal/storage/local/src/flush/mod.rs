@@ -75,8 +75,20 @@ pub(crate) struct Flusher {
     pub(crate) sorter: Sorter,
 }
 
-/// A log to flush, and how many bytes may stay in its tail.
-type Due = (Arc<LocalLog>, usize);
+/// A log to flush.
+struct Due {
+    log: Arc<LocalLog>,
+    /// How many bytes may stay in its tail.
+    keep: usize,
+    /// The length of its tail when it became due.
+    bytes: usize,
+}
+
+impl Due {
+    fn new(log: &Arc<LocalLog>, keep: usize) -> Self {
+        Self { log: log.clone(), keep, bytes: log.view(|view| view.tail_bytes) }
+    }
+}
 
 impl Flusher {
     /// Runs until it is told to stop.
@@ -183,9 +195,9 @@ impl Flusher {
             }
             others.push(log);
             if is_old {
-                due.push((log.clone(), 0));
+                due.push(Due::new(log, 0));
             } else if bytes >= self.run_bytes {
-                due.push((log.clone(), self.run_bytes));
+                due.push(Due::new(log, self.run_bytes));
             }
         }
         if needs_sealing {
@@ -196,7 +208,7 @@ impl Flusher {
         self.done(before);
         // The next round empties the older WAL files, which also serves the next checkpoint. If they are empty, the rest must go.
         if self.lacks_memory(entries) && self.queues.flush.flush_before(self.ring.pressure().active) {
-            self.flush_all(others.into_iter().map(|log| (log.clone(), 0)).collect(), entries)?;
+            self.flush_all(others.into_iter().map(|log| Due::new(log, 0)).collect(), entries)?;
         }
         unflushed
             .retain(|_, log| !log.is_deleted() && log.view(|view| view.flushed_end < view.high_watermark));
@@ -278,16 +290,14 @@ impl Flusher {
 
     /// Flushes these logs one by one while that is paced, and otherwise with all writers. All tails together have this many `entries`.
     fn flush_all(&mut self, mut due: Vec<Due>, entries: usize) -> io::Result<()> {
-        let cost = |log: &LocalLog| log.view(|view| view.tail_bytes).max(OPERATION);
-        let mut costs = Vec::from_iter(due.iter().map(|(log, _)| cost(log)));
         let headroom = self.headroom(entries);
-        let mut job = self.scheduler.job(costs.iter().sum(), &headroom);
+        let mut job = self.scheduler.job(due.iter().map(|it| it.bytes.max(OPERATION)).sum(), &headroom);
         while job.is_paced()
-            && let Some(((log, keep), cost)) = due.pop().zip(costs.pop())
+            && let Some(Due { log, keep, bytes }) = due.pop()
         {
             let writer = writer_of(&log, self.writers.len());
             self.writers[writer].flush_log(&log, keep, &|| job.urgency())?;
-            job.advance(cost);
+            job.advance(bytes);
         }
         flush_in_parallel(&mut self.writers, due)
     }
@@ -297,12 +307,12 @@ impl Flusher {
 /// one first.
 fn flush_in_parallel(writers: &mut [RunWriter], due: Vec<Due>) -> io::Result<()> {
     let mut shares: Vec<Vec<Due>> = writers.iter().map(|_| Vec::new()).collect();
-    for (log, keep) in due {
-        shares[writer_of(&log, writers.len())].push((log, keep));
+    for due in due {
+        shares[writer_of(&due.log, writers.len())].push(due);
     }
     let mut work: Vec<_> = writers.iter_mut().zip(shares).filter(|(_, share)| !share.is_empty()).collect();
     let flush = |writer: &mut RunWriter, share: &[Due]| {
-        share.iter().try_for_each(|(log, keep)| writer.flush_log(log, *keep, &|| Urgency::Now))
+        share.iter().try_for_each(|due| writer.flush_log(&due.log, due.keep, &|| Urgency::Now))
     };
     let Some((writer, share)) = work.pop() else { return Ok(()) };
     thread::scope(|scope| {
@@ -483,7 +493,7 @@ mod tests {
                     writer.files =
                         Arc::new(SegmentFiles::new(Arc::new(failing), root.into(), NonZeroUsize::MIN));
                     writers.push(writer);
-                    due.push((log, 0));
+                    due.push(Due::new(&log, 0));
                 }
                 // The last writer runs on the flusher's own thread, so its panic reaches this test.
                 let done = catch_unwind(AssertUnwindSafe(|| flush_in_parallel(&mut writers, due)));

@@ -51,13 +51,15 @@ pub(super) struct Decision {
     pub(super) postpones: bool,
     /// Whether the flusher sorts whenever it has nothing else to do.
     pub(super) has_time: bool,
+    /// Whether sorting hardly pauses for commits.
+    pub(super) is_urgent: bool,
     /// For 100 new bytes, sorting must read or write this many, even if producers wait for that.
     pub(super) percent: u64,
 }
 
 impl Decision {
     /// Sorting reads and writes each byte, so this is faster than the producers.
-    pub(super) const URGENT: u64 = 300;
+    const URGENT: u64 = 300;
     /// Enough to move quiet logs out of the files of busy ones.
     const SLOW: u64 = 6;
 }
@@ -67,6 +69,7 @@ impl Policy {
         let by_test = |postpones, has_time: bool| Decision {
             postpones,
             has_time: has_time || load.is_space_wanted || load.is_full,
+            is_urgent: true,
             percent: 0,
         };
         match self.sorting {
@@ -124,6 +127,7 @@ impl Policy {
         Decision {
             postpones: prefers_postponing && !is_at_limit,
             has_time: !prefers_postponing || is_urgent,
+            is_urgent,
             percent,
         }
     }
@@ -176,11 +180,11 @@ mod tests {
             (Load { aborted: 4000, ..busy }, (false, true, 300)),
             (Load { has_reached_max: true, ..busy }, (false, true, 300)),
         ] {
-            let Decision { postpones, has_time, percent } = policy.by_load(&load);
+            let Decision { postpones, has_time, percent, .. } = policy.by_load(&load);
             assert_eq!((postpones, has_time, percent), expected, "{load:?}");
         }
         let small_host = Policy { page_cache_bytes: 639, ..policy };
-        assert_eq!(small_host.by_load(&busy), Decision { postpones: false, has_time: true, percent: 0 });
+        assert_eq!(small_host.by_load(&busy), Decision { has_time: true, ..Decision::default() });
         assert_eq!(small_host.window_files_max(&busy), 15);
     }
 }

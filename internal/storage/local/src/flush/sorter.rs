@@ -212,7 +212,7 @@ impl Sorter {
         writer: &mut RunWriter,
         is_interrupted: &dyn Fn() -> bool,
     ) -> io::Result<bool> {
-        let Decision { has_time, percent, .. } = self.decision;
+        let Decision { has_time, is_urgent, .. } = self.decision;
         if !has_time && self.debt <= 0 {
             return Ok(false);
         }
@@ -227,8 +227,6 @@ impl Sorter {
             self.debt = 0;
             return Ok(false);
         }
-        // A test that seals all files needs many sorted ones within a short load.
-        let is_urgent = percent == Decision::URGENT || self.policy.sorting.seals_all();
         let urgency = if is_urgent { Urgency::AWAITED } else { Urgency::CATCH_UP };
         let mut paid = 0;
         while let Some(log) = self.window.logs.last().cloned() {

@@ -70,9 +70,12 @@ impl Scheduler {
         RunningCommit { scheduler: self.clone(), bytes: bytes as u64, began: self.clock.monotonic() }
     }
 
-    /// Whether such work must give way to commits now. No work is paced while producers are idle, or under heavy load.
+    /// Whether such work must give way to commits now. No work is paced while producers are idle, under heavy load, or after the stop.
     pub(crate) fn paces(&self, urgency: Urgency) -> bool {
-        urgency != Urgency::Now && !self.commits.are_heavy() && !self.commits.are_idle(self.clock.monotonic())
+        urgency != Urgency::Now
+            && !self.commits.are_heavy()
+            && !self.commits.are_idle(self.clock.monotonic())
+            && !self.signal.is_stopped()
     }
 
     /// Waits until the caller may read or write `bytes`. Returns `false` at once if the work is not paced: the caller may then do more.
@@ -168,7 +171,7 @@ mod tests {
             assert_eq!(scheduler.pace(0, Urgency::NONE), paces, "{count} commits of {bytes} bytes");
         }
         scheduler.stop();
-        assert!(!scheduler.pace(0, Urgency::NONE));
+        assert!(!scheduler.paces(Urgency::NONE) && !scheduler.pace(0, Urgency::NONE));
     }
 
     #[test]

@@ -28,6 +28,10 @@ impl Signal {
         self.changed.notify_all();
     }
 
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.flags.lock().is_stopped
+    }
+
     pub(crate) fn sleep(&self, time: Duration) -> Result<(), Stopping> {
         let mut flags = self.flags.lock();
         self.changed.wait_while_for(&mut flags, |flags| !flags.is_stopped, time);
