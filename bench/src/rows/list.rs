@@ -162,7 +162,7 @@ pub static ALL: [Row; 55] = [
         "Ten times the topics, groups, connections and bytes in a record"),
     row("light-sorting", None, rented::light_sorting, &[Starts, OnlyOttla, Rented],
         "The load of `light-wide`, until the broker has sorted the records of a burst"),
-    row("light-neighbour", None, rented::light_neighbour, &[Starts, OnlyOttla, Rented],
+    row("light-neighbour", None, rented::light_neighbour, &[Starts, OnlyOttla, Rented, Floor(Spaced)],
         "The load of `light-wide`, while another program writes 1 GB to the same file system"),
     row("after-burst", None, rented::after_burst, &[Starts, OnlyOttla, Rented],
         "A consumer after a burst of batches of 1 KiB to 200 partitions"),
