@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use ottla_budget::{Budget, MemoryPlan, RAISE_BUDGET, Reservation};
+use ottla_engine::Broker;
 use tokio::{runtime::Handle, time::sleep};
 
 use crate::reply::Error;
@@ -36,6 +37,18 @@ pub(crate) fn reserve_response(
 pub(crate) fn short_of_memory() -> Error {
     let why = format!("the broker is short of memory; try again, or {RAISE_BUDGET}");
     Error { is_short_of_memory: true, ..Error::unavailable(why) }
+}
+
+/// If memory is short because the storage is slow, says that instead of advising a larger budget.
+pub(crate) fn name_slow_storage(broker: &Broker, error: Error) -> Error {
+    let is_slow =
+        || broker.env().is_storage_memory_short() || !broker.conditions().cases("disk-slow").is_empty();
+    if !error.is_short_of_memory || !is_slow() {
+        return error;
+    }
+    let message =
+        "the broker is short of memory, because records wait for its disk or bucket; try again".into();
+    Error { message, ..error }
 }
 
 /// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.

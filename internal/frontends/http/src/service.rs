@@ -21,7 +21,7 @@ use crate::{
     error_page, forward,
     guard::{Access, header},
     login::{self, TokenChecks, User},
-    memory::reserve_response,
+    memory::{name_slow_storage, reserve_response},
     peer::Peer,
     registry,
     reply::{Answer, Error, Reply, holding},
@@ -165,6 +165,7 @@ impl Service {
         let is_refused = endpoint.takes_records()
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
         let body = read(body, most, (!is_refused).then_some(&request.services.bodies)).await;
+        let body = body.map_err(|error| name_slow_storage(request.broker(), error));
         request.body = body.inspect_err(|error| {
             // The other errors mean that the client has left or stalls.
             if endpoint.takes_records()

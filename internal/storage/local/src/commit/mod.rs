@@ -11,6 +11,7 @@ mod durable_end;
 mod group_commit;
 mod inbox;
 mod sequencer;
+mod slow_commits;
 mod spacing;
 mod thread;
 mod writer;
@@ -22,6 +23,7 @@ pub(crate) use self::{
     durable_end::DurableEnd,
     inbox::{Control, WalInbox},
     sequencer::{SLICE, Sequencer},
+    slow_commits::SlowCommits,
     spacing::Spacing,
     thread::run_wal_thread,
     writer::WalWriter,

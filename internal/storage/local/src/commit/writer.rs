@@ -27,6 +27,7 @@ use super::{
     group_commit::{Commit, NewLogStart},
     inbox::WalInbox,
     sequencer::Sequencer,
+    slow_commits::SlowCommits,
     spacing::Spacing,
 };
 use crate::{
@@ -67,6 +68,7 @@ pub(crate) struct WalWriter {
     /// Batches that were taken from the append queues, and are in no commit yet.
     pub(crate) backlog: VecDeque<Chunk>,
     pub(crate) spacing: Spacing,
+    pub(crate) slow_commits: SlowCommits,
 }
 
 impl WalWriter {
@@ -158,7 +160,9 @@ impl WalWriter {
     fn note_written(&mut self, commit: &Commit, began: Duration) {
         self.next_lsn += 1;
         self.spacing.written(began, *self.inbox.arrivals.lock());
-        self.metrics.lock().wal_commits.record(self.time.monotonic() - began);
+        let now = self.time.monotonic();
+        self.metrics.lock().wal_commits.record(now - began);
+        self.slow_commits.note(began, now, &self.conditions);
         self.bypass.committed();
         let forgotten = self.sequencer.committed(commit.batches());
         if forgotten > 0 {

@@ -30,8 +30,8 @@ use crate::{
         MemoryTrimmer, WAL_SYNC_INTERVAL,
     },
     commit::{
-        ActiveFile, Bypass, BypassThreads, DurableEnd, LocalAppender, Sequencer, Spacing, WalInbox,
-        WalWriter, run_wal_thread,
+        ActiveFile, Bypass, BypassThreads, DurableEnd, LocalAppender, Sequencer, SlowCommits, Spacing,
+        WalInbox, WalWriter, run_wal_thread,
     },
     flush::{Flusher, PaddedLogs, Policy, RunWriter, SegmentWriter, Sorter},
     log::{LocalLog, LogView, Logs, Readers},
@@ -256,6 +256,7 @@ impl Start<'_> {
             scheduler: self.files.scheduler.clone(),
             backlog: VecDeque::new(),
             spacing: Spacing::default(),
+            slow_commits: SlowCommits::default(),
             head: Piece::standalone(BLOCK),
             queues: store.queues.clone(),
             faults: store.faults.clone(),

@@ -4,6 +4,7 @@ use std::{fmt::Display, net::IpAddr, sync::Arc};
 
 use hyper::StatusCode;
 use ottla_engine::{Broker, Refused, RefusedFor};
+use ottla_storage::conditions::{Case, causes::MEMORY_WAITS};
 
 use crate::{reply::Error, request::Request};
 
@@ -39,6 +40,12 @@ impl Reporter {
 
     /// Reports a request that has failed as a whole. It counts as one record.
     pub(crate) fn request(&self, error: &Error) {
+        if error.is_short_of_memory {
+            // The advice of `refused-storage` is about the space on the disk.
+            self.broker.refused().count_refused(Refused::new(&self.topic, RefusedFor::Storage, 1));
+            let detail = format_args!("the HTTP client at {}: {}", self.client, error.message);
+            return self.broker.conditions().raise(&MEMORY_WAITS, Case::new("memory for HTTP", &detail));
+        }
         let (reason, why) = match error.status {
             StatusCode::FORBIDDEN => (RefusedFor::Permission, &*error.message),
             StatusCode::NOT_FOUND | StatusCode::CONFLICT => (RefusedFor::Topic, "there is no such topic"),
