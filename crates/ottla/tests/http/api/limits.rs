@@ -125,7 +125,7 @@ fn slow_uploads_leave_memory_for_responses_and_others_do_not_wait_for_ever() {
     unfinished_upload(&web).read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 503");
     let findings = || web.get("/api/v1/findings").to_string();
-    assert!(eventually(|| findings().contains("Clients wait for memory.")), "{}", findings());
+    assert!(eventually(|| findings().contains("Clients wait for memory: memory for HTTP")), "{}", findings());
 
     // The outcomes of the most records still fit.
     assert_eq!(send(&web, "t", json!(vec![json!({"value": null}); 10_000]))[0]["offset"], 0);
