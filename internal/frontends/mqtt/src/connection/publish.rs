@@ -338,7 +338,7 @@ impl Client {
             && !server.memory.has_space(Use::Clients, 0)
         {
             let why = format!("there is no memory for more unreleased messages; {RAISE_BUDGET}");
-            return Err((RefusedFor::Storage, (self.shortage(), why.into())));
+            return Err((RefusedFor::Storage, (self.shortage(), why)));
         }
         let (name, key) = server.config.routes.topic_and_key(message.topic);
         let topics = server.broker().topics();
