@@ -135,7 +135,7 @@ impl<'a> Requests<'a> {
             match self.input.try_take_in_place(len).await? {
                 Some(frame) => frame,
                 None => {
-                    // If `acks` has not arrived yet, that of the previous large request counts. A first request is not refused.
+                    // If `acks` has not arrived yet, that of the previous large request counts. Without one, the broker assumes 0.
                     if let Some(is_zero) = has_acks_zero(self.input.peek(2).await?) {
                         self.input.awaits_acks = !is_zero;
                     }
