@@ -48,6 +48,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("notice", |it| cluster::Notice::parse(1, &String::from_utf8_lossy(it)).is_some()),
     Parser::new("receipt", |it| Receipt::parse("group", &String::from_utf8_lossy(it)).is_ok()),
     Parser::new("dns-answer", dns_answer),
+    Parser::new("dns-addresses", ottla_client::fuzzing::is_dns_answer),
 ];
 
 #[global_allocator]

@@ -67,7 +67,7 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         StorageCommand::KeepBucket { dir } => return keep_bucket(dir.path()),
         StorageCommand::Import { sources, shared, accept_loss } => {
             return transfer(shared, "imported", &|job| {
-                warn_of_space(job.data, sources, Some(job.data));
+                warn_of_space(job.data, progress::total_bytes(sources), Some(job.data));
                 let imported = progress::show("importing", sources, || import(job, sources, *accept_loss));
                 // An import that fails has created files too.
                 owner::hand_over(job.data);
@@ -77,7 +77,7 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         StorageCommand::Export { target, shared, node_id } => {
             // An export of some topics may be much smaller than the directory.
             if !shared.topic.is_empty() {
-                warn_of_space(target, &[&shared.data], beside(&shared.data, target));
+                warn_of_space(target, progress::total_bytes(&[&shared.data]), beside(&shared.data, target));
             } else if !may_copy(&shared.data, target) {
                 return ExitCode::from(UNUSABLE);
             }
@@ -101,22 +101,21 @@ fn exit_code(done: Result<ExitCode, InspectError>) -> ExitCode {
     }
 }
 
-/// Warns if a copy of the records in `sources` would reach the disk limit of the broker with the data directory `data`.
-fn warn_of_space(target: &Path, sources: &[impl AsRef<Path>], data: Option<&Path>) {
+/// Warns if a copy of this size would reach the disk limit of the broker with the data directory `data`.
+fn warn_of_space(target: &Path, bytes: u64, data: Option<&Path>) {
     let state = data.map(|dir| dir.join(STATE_FILE));
-    if let Some(warning) = inspect::disk_warning(target, progress::total_bytes(sources), state.as_deref()) {
+    if let Some(warning) = inspect::disk_warning(target, bytes, state.as_deref()) {
         let _ = writeln!(io::stderr(), "{warning}");
     }
 }
 
 /// Prints a warning or a refusal if a copy of a data directory would make its own broker delete records.
 fn may_copy(data: &Path, target: &Path) -> bool {
-    let own = beside(data, target);
-    let refusal = own
-        .and_then(|_| inspect::disk_refusal(target, progress::total_bytes(&[data]), &data.join(STATE_FILE)));
+    let (own, bytes) = (beside(data, target), progress::total_bytes(&[data]));
+    let refusal = own.and_then(|_| inspect::disk_refusal(target, bytes, &data.join(STATE_FILE)));
     match &refusal {
         Some(refusal) => eprintln!("ottla: {refusal}"),
-        None => warn_of_space(target, &[data], own),
+        None => warn_of_space(target, bytes, own),
     }
     refusal.is_none()
 }
@@ -157,7 +156,7 @@ fn back_up(data: &Path, target: &Path) -> ExitCode {
 
 fn run_restore(source: &Path, data: &Path) -> ExitCode {
     let (from, to) = (source.display(), data.display());
-    warn_of_space(data, &[source], Some(source));
+    warn_of_space(data, progress::total_bytes(&[source]), Some(source));
     let error = match progress::show_copy(source, data, || restore(source, data)) {
         Ok(summary) => {
             say!("restored {from} to {to}: {summary}");

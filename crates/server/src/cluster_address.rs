@@ -14,7 +14,7 @@ use ottla_storage::{
 };
 use tokio::{
     net::TcpStream,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::{causes::ADDRESS_UNREACHABLE, config::Config};
@@ -95,10 +95,18 @@ async fn count_silent_departures(broker: &Broker) {
     let mut views = broker.ownership().peers().changes();
     let mut before = views.borrow_and_update().clone();
     while views.changed().await.is_ok() {
-        let (view, began) = (views.borrow_and_update().clone(), Instant::now());
+        let view = views.borrow_and_update().clone();
         let departed = before.nodes.iter().filter(|node| view.node(node.id).is_none());
-        working(departed.flat_map(|node| node.endpoints.clone()).collect()).await;
-        if began.elapsed() >= CONNECT_MAX {
+        let connects = departed
+            .flat_map(|node| node.endpoints.clone())
+            .map(|it| spawn(async move { TcpStream::connect((it.host.as_str(), it.port)).await.map(drop) }));
+        let (connects, deadline, mut is_silent) =
+            (Vec::from_iter(connects), Instant::now() + CONNECT_MAX, false);
+        for mut connect in connects {
+            is_silent |= timeout_at(deadline, &mut connect).await.is_err();
+            connect.abort();
+        }
+        if is_silent {
             broker.ownership().note_silent_departure();
         }
         before = view;

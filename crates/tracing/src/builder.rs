@@ -171,7 +171,7 @@ impl Builder {
         self
     }
 
-    /// What to do with events if the queue is full. Default: [`Overflow::DropNewest`].
+    /// Chooses the events to drop if the queue is full. Default: [`Overflow::DropNewest`].
     pub fn overflow(mut self, overflow: Overflow) -> Self {
         self.overflow = overflow;
         self

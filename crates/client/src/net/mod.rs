@@ -13,7 +13,8 @@
 //! | `handshake` | the steps from an open socket to a connection that is ready for requests |
 //! | `cluster_id` | the check that all brokers belong to one cluster |
 //! | `call` | a request without its type |
-//! | `connection` | requests in flight to a broker, and their responses |
+//! | `connection` | a handle for requests, and the task that connects and logs in |
+//! | `exchange` | the requests in flight, and their responses |
 //! | `progress` | tells a slow connection from a silent one |
 //! | `window` | how many bytes to have in flight |
 //! | `wire` | frames, and requests during the handshake |
@@ -25,9 +26,10 @@ pub(crate) mod call;
 pub(crate) mod cluster_id;
 pub(crate) mod connection;
 pub(crate) mod connector;
+mod exchange;
 pub(crate) mod handshake;
 pub mod link;
-mod name_servers;
+pub(crate) mod name_servers;
 mod names;
 pub(crate) mod pool;
 pub(crate) mod progress;

@@ -104,6 +104,12 @@ impl NameServers {
     }
 }
 
+/// Whether a message answers a query for the name `a`. Only the fuzz target calls this.
+#[cfg(all(feature = "scram", feature = "tls"))]
+pub fn is_dns_answer(message: &[u8]) -> bool {
+    encode(0, "a", A).is_some_and(|query| decode(message, &query).is_some())
+}
+
 fn words(line: &str) -> impl Iterator<Item = &str> {
     line.split(['#', ';']).next().unwrap_or_default().split_whitespace()
 }
