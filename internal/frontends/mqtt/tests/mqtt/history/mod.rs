@@ -91,8 +91,8 @@ fn play(seed: u64, flaw: Option<Flaw>) -> History {
         history.visited = visitor.join().unwrap();
         devices.map(|device| device.join().unwrap())
     });
-    // Late calls can still end an incarnation.
-    pause(4000);
+    // A call that the last outage has swallowed ends its incarnation only at its time-out of 20 s.
+    pause(24_000);
     clients::finish(site.active(), devices, &mut history);
     history
 }
