@@ -24,6 +24,10 @@ pub const KEEP_OFFSETS: u32 = 20_308;
 /// Ottla's own tag. In a DescribeCluster request, it has a call of the command line as JSON. In the response, it has the answer.
 #[doc(hidden)]
 pub const OPERATOR_CALL: u32 = 20_309;
+/// Ottla's own tag, in a partition of ShareFetch or ShareAcknowledge. It has a JSON array `[offset, note]` for each failed job
+/// that the worker explains.
+#[doc(hidden)]
+pub const FAILURE_NOTES: u32 = 20_311;
 
 impl TaggedFields {
     /// Creates an empty list with space for `count` fields.

@@ -8,7 +8,8 @@ use std::{
 };
 
 use ottla_http::{
-    Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess, TokenChecks,
+    Access, AlertConfig, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess,
+    TokenChecks,
 };
 use ottla_storage::conditions::{Case, Conditions};
 use tokio::time::sleep;
@@ -18,7 +19,7 @@ use crate::{
     Error, Secured,
     causes::{HTTP_DEFAULT_PORT_TAKEN, HTTP_NOT_LISTENING},
     config::{
-        Config,
+        Config, ConfigError,
         http::{AUTO, REGISTRY_SECURITY, registry_listeners},
     },
     listen::{bind_first, dialled},
@@ -59,7 +60,8 @@ pub(crate) fn start(
         host_peers: config.image.as_ref().map(|image| image.host_peers.clone()).unwrap_or_default(),
         authenticates,
     };
-    let main = addresses(config)?;
+    let (main, bootstrap) = (addresses(config)?, bootstrap(config, listeners));
+    let alerts = alerts(config, bootstrap.flags("localhost"))?;
     let (mut http, mut bound) = (Http::default(), Vec::new());
     // Applications depend on these addresses, and another registry there would give them other ids.
     for registry in registry_listeners(config)? {
@@ -100,7 +102,7 @@ pub(crate) fn start(
     }
     // In a cluster, the thread also answers the other brokers. A cluster in memory has only a bucket.
     let is_in_cluster = config.settings.cluster.bucket.is_some() || crate::cluster::is_configured(config)?;
-    if bound.is_empty() && !is_in_cluster && !is_late {
+    if bound.is_empty() && !is_in_cluster && !is_late && !alerts.is_on() {
         return Ok((None, http));
     }
     // Browsers rarely have certificates, so a listener that requires none is the first choice.
@@ -116,12 +118,18 @@ pub(crate) fn start(
     let connections_max = affordable.min(config.settings.memory.http_connections).max(8);
     http.files = connections_max * (bound.len() + usize::from(is_late));
     let tokens = token_checks(config, listeners, secured)?;
-    let config = HttpConfig { access, tokens, bootstrap: bootstrap(config, listeners), tls, connections_max };
+    let config = HttpConfig { access, tokens, bootstrap, alerts, tls, connections_max };
     let server = HttpServer::start(bound, config).map_err(Error::System)?;
     if is_late {
         server.listen_later(Box::pin(bind_when_present(main, conditions.clone())));
     }
     Ok((Some(server), http))
+}
+
+fn alerts(config: &Config, command_flags: String) -> Result<AlertConfig, ConfigError> {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    AlertConfig::new(&config.settings, host, command_flags)
+        .map_err(|(name, error)| config.fault("", name, error))
 }
 
 fn remote_access(security: &str) -> RemoteAccess {

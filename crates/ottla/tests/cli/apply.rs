@@ -58,7 +58,8 @@ fn mistakes_name_their_lines_and_change_nothing() {
     for (text, lines) in [
         ("[topics.a\n", "2"),
         ("[topic.a]\n[topics.a.b]\n[topics.c]\npartitions = 0\nretention.ms = '1m'", "2 3 5 6"),
-        ("[users.a]\npassword = 'hunter2'\n[users.b]\npassword.env = 'hunter2'", "2 5"),
+        ("[users.a]\npassword = 'hunter2'\n[users.b]\npassword.env = 'hunter2'", "2"),
+        ("[users.b]\npassword.env = 'hunter2'", "3"),
         ("[[acls]]\nuser = 'a'\n[[acls]]\noperation = 'eat'\n[[quotas]]\nclient_id = 'a'", "2 5 7"),
         ("[topics.old]\npartitions = 1\nsegment.ms = 0\n[topics.b]\nretension.ms = 1", "3 4 6"),
         ("[queues.q]\nshare.delivery.count.limit = 0\n[[quotas]]\nuser = 'a'\nsome_rate = 1", "3 6"),
@@ -200,5 +201,63 @@ fn a_topic_that_is_named_like_a_setting_gets_the_line_of_its_mistake() {
     shell.check(
         "ottla apply f 2>&1 | grep grow",
         "ottla: f:2: topic retention.ms has 2 partitions, [..]\n[exit 2]",
+    );
+}
+
+#[test]
+fn an_export_applies_without_the_passwords_of_existing_users() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    shell.check("echo secret | ottla user add shop >/dev/null; ottla apply --export > f", "");
+    let missing = "f:2: the variable PASSWORD_SHOP is not set";
+    shell.check("ottla apply f", &format!("The password of user shop stays as it is. {missing}.\n{NOTHING}"));
+    let refusal = format!("ottla: {missing}\nottla: nothing was changed\n[exit 2]");
+    shell.check("ottla apply f --set-passwords", &refusal);
+    shell.check("sed -i s/shop/new/ f; ottla apply f", &refusal);
+}
+
+#[test]
+fn several_files_count_as_one_and_drift_has_an_exit_code() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    shell.check(r"printf '[topics.a]\npartitions = 1' > one; printf '\n[topics.b]\n[topics.a]' > two", "");
+    shell.check(
+        "ottla apply one two",
+        "ottla: two:3: one:1 has this section too\nottla: nothing was changed\n[exit 2]",
+    );
+    shell.check(
+        "sed -i '$d' two; ottla apply one two --check >/dev/null",
+        "ottla: the cluster differs; changes to make: 3\n[exit 6]",
+    );
+    shell.check(
+        "ottla apply one two >/dev/null; ottla apply one two --check",
+        &format!("Changes made: 3.\n{NOTHING}"),
+    );
+}
+
+#[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
+fn only_a_person_at_a_terminal_is_asked_about_new_partitions() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    write(&shell, "[topics.a]\npartitions = 2");
+    let at_terminal = "ottla topic create a -p 1 >out; echo n | script -qec 'ottla apply f' /dev/null | grep -c 'cannot be removed'";
+    shell.check(
+        &format!("{at_terminal}; ottla apply f"),
+        "1\n~ topic a: partitions = 2 (was 1)\nChanges made: 1.",
+    );
+}
+
+#[test]
+fn a_file_that_would_exhaust_the_memory_is_refused() {
+    let shell = Shell::new("127.0.0.1:1");
+    shell.check(
+        "seq -f '[topics.t%g]' 520000 > f; ottla apply f",
+        "ottla: f is too large: [..]\n  [..]\n[exit 2]",
+    );
+    let names = "$(seq -s, -f '\"n%g\"' 3000)";
+    shell.check(
+        &format!("printf '[[acls]]\\nuser = [%s]\\ntopic = [%s]\\nproducer = true' {names} {names} > f; ottla apply f"),
+        "ottla: f:1: one run takes about 200000 ACLs[..]\nottla: nothing was changed\n[exit 2]",
     );
 }

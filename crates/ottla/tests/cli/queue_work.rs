@@ -5,6 +5,7 @@ use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener},
     thread,
+    time::Instant,
 };
 
 use ottla_server::Server;
@@ -304,10 +305,13 @@ fn a_wrong_url_or_header_is_refused() {
 fn a_worker_outlasts_a_restart_of_the_broker() {
     let site = Server::builder().temporary().faults(true).start_blocking().unwrap();
     let (shell, id) = (prepare(site.bootstrap(), ""), site.brokers()[0].0);
-    let script = "echo slow | ottla produce q -q; ottla queue work q -- ./job 2>log &
-        eventually '[ $(wc -l < started) = 3 ]'; kill $!; wait $! && cut -d' ' -f1 started | sort";
+    let script = &format!(
+        "echo slow | ottla produce q -q; ottla queue work q -- ./job 2>log &
+        eventually '[ $(wc -l < started) = 2 ]'; {}; kill $!; wait $! && cut -d' ' -f1 started | sort",
+        until("0 0 2 .")
+    );
     thread::scope(|scope| {
-        scope.spawn(|| shell.check(script, "after\nslow\nslow"));
+        scope.spawn(|| shell.check(script, "after\nslow"));
         shell.check("eventually 'grep slow started'", "");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(site.faults().kill(id)).unwrap();
@@ -330,4 +334,61 @@ fn in_a_cluster_a_worker_holds_only_its_running_jobs() {
         until("0 0 12 0")
     );
     shell.check(&script, "Jobs accepted: 12, failed: 0, rejected: 0.");
+}
+
+#[test]
+fn a_running_job_does_not_start_again_after_a_restart_of_the_broker() {
+    let site = Server::builder().temporary().faults(true).start_blocking().unwrap();
+    let (shell, id) = (prepare(site.bootstrap(), "-p 1"), site.brokers()[0].0);
+    let script = &format!(
+        "echo slow | ottla produce q -q; ottla queue work q -j 3 -- ./job 2>log &
+         eventually 'grep after started'; {}; touch go; {}; kill $!; wait $! && cut -d' ' -f1 started",
+        until("1 1 1 ."),
+        until("0 0 2 .")
+    );
+    thread::scope(|scope| {
+        scope.spawn(|| shell.check(script, "slow\nafter"));
+        shell.check("eventually 'grep slow started'", "");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(site.faults().kill(id)).unwrap();
+        runtime.block_on(site.faults().restart(id)).unwrap();
+        shell.check("echo after | ottla produce q -q", "");
+    });
+}
+
+#[test]
+fn the_children_of_a_job_get_its_grace_period() {
+    let (_broker, shell) = start("a", "--set share.delivery.count.limit=1");
+    let job = r#"(trap "sleep 1; echo cleaned; exit" TERM; sleep 50 & wait) & wait"#;
+    shell.check(&format!("ottla queue work q --job-timeout 2s --idle 0s -- sh -c '{job}' 2>log"), "cleaned");
+}
+
+#[test]
+fn a_url_gets_the_content_type_and_can_ask_for_a_pause() {
+    let (_broker, shell) = start("", "-p 1");
+    shell.check("seq 2 | ottla produce q -q -H Content-Type=application/json", "");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let server = thread::spawn(move || {
+        listener.accept().unwrap();
+        ["429 X\r\nRetry-After: 2", "204 X", "500 X\r\nRetry-After: 2", "400 X\r\n\r\nno such user"].map(
+            |response| {
+                let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
+                while stream.read_line(&mut request).unwrap() > 2 {}
+                stream.by_ref().take(1).read_to_string(&mut request).unwrap();
+                assert!(request.contains("content-type: application/json\r"), "{request}");
+                let arrived = Instant::now();
+                write!(stream.get_mut(), "HTTP/1.1 {response}\r\n\r\n").unwrap();
+                arrived
+            },
+        )
+    });
+    shell.check(
+        &format!("ottla queue work q --url {url} --idle 1s --reject-on 400 --error-output -o plain 2>log"),
+        "q\t1\t2\t1",
+    );
+    // The first status stops all jobs, and the third delays the only one that is left.
+    let [first, second, third, fourth] = server.join().unwrap();
+    assert!([second - first, fourth - third].iter().all(|it| it.as_secs() >= 2));
+    shell.check("eventually 'ottla queue dead-letters q | grep 400'; ottla queue dead-letters q | grep -c '  no such user'", "1");
 }

@@ -4,7 +4,7 @@ use ottla_testing_internal::{Signal, eventually};
 use serde_json::json;
 
 use super::{
-    queues::{ACCEPT, Member, REJECT, RELEASE, client, post},
+    queues::{ACCEPT, LETTERS, Member, REJECT, RELEASE, client, post},
     traffic::{cases, scrape},
     web::Web,
 };
@@ -66,4 +66,43 @@ fn doctor(web: &Web) -> String {
     let line = format!("doctor --max-lag 5 -o plain -b {}", web.broker.addresses[0]);
     let output = binary().args(line.split(' ')).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn a_worker_gives_its_reason_and_the_operator_acts_over_http() {
+    let web = Web::start(&[]);
+    client(&web, "queue create q -p 1");
+    let add = |count| {
+        post(&web, "/api/v1/topics/q/records", json!({"records": vec![json!({"value": "a"}); count]}))
+    };
+    let receive =
+        || post(&web, "/api/v1/queues/q/receive", json!({"wait_ms": 0}))["jobs"][0]["receipt"].clone();
+    add(2);
+    let output = format!("{}end", "é".repeat(5000));
+    post(
+        &web,
+        "/api/v1/queues/q/reject",
+        json!({"receipt": receive(), "error": "no such user", "output": output}),
+    );
+    assert!(eventually(|| web.get("/api/v1/queues")["items"][0]["dead_letters"] == 1));
+    let letter = web.get(LETTERS)["items"][0].take();
+    assert_eq!([&letter["error"], &letter["output"]], ["no such user", &output[output.len() - 2047..]]);
+    let discard = format!("{LETTERS}/discard");
+    assert_eq!(web.call("POST", &discard, &json!({})).0, 400);
+    assert_eq!(post(&web, &discard, json!({"letters": [{"partition": 0, "offset": 0}]}))["discarded"], 1);
+
+    post(&web, "/api/v1/groups/q/pause", json!({}));
+    assert_eq!(
+        (receive(), web.get("/api/v1/queues")["items"][0]["paused"].take()),
+        (json!(null), json!(true))
+    );
+    post(&web, "/api/v1/groups/q/resume", json!({}));
+    assert_eq!(web.call("POST", "/api/v1/groups/q/purge", &json!({"dry_run": true})).0, 400);
+    assert_eq!(post(&web, "/api/v1/groups/q/purge", json!({})), json!({"purged": 1, "other_partitions": 0}));
+    let kept = post(&web, "/api/v1/groups/q/delete-queue", json!({"topics": ["dlq.q"]}))["topics"].take();
+    assert_eq!(
+        [&kept[0]["kept_because"], &kept[1]["kept_because"]],
+        [&json!("the request does not name it"), &json!(null)]
+    );
+    assert_eq!([web.status("/api/v1/topics/q"), web.status("/api/v1/topics/dlq.q")], [200, 404]);
 }

@@ -294,7 +294,10 @@ fn the_workers_of_the_manual_accept_good_jobs_and_release_bad_ones() {
         [("python", "python3", "worker.py"), ("js", "node", "worker.mjs"), ("bash", "bash", "worker")]
     {
         let web = &with_queue(Web::start(&[]));
-        let code = page.split("```").find_map(|it| it.strip_prefix(&format!("{kind}\n"))).unwrap();
+        let code = match kind {
+            "python" => include_str!("../../../../examples/python-queue/worker.py"),
+            _ => page.split("```").find_map(|it| it.strip_prefix(&format!("{kind}\n"))).unwrap(),
+        };
         let [source, output] = [file, "output"].map(|it| web.dir.path().join(it));
         fs::write(&source, code.replace("http://127.0.0.1:9080", &web.url).replace("/emails", "/q")).unwrap();
         let mut command = Command::new(program);

@@ -1,6 +1,7 @@
 //! Whole brokers in this process, over the simulated database and bucket of a cluster. A test runs in a simulation,
 //! unless it starts the command line or needs real sockets.
 
+mod alerts;
 mod bucket_rounds;
 mod changes;
 mod configurations;

@@ -200,9 +200,10 @@ fn misplaced_secret(name: &str, value: &str) -> Option<&'static str> {
     if name.ends_with(".location") && value.contains("-----BEGIN") {
         return Some("this setting takes the name of a file, not its content");
     }
-    // The address of the schema registry is a secret itself.
+    // The addresses of the schema registry and of alerts are secrets themselves.
     let has_user = name.ends_with(".url")
         && name != "schema.registry.url"
+        && !name.starts_with("alert.")
         && value.split_once("://")?.1.split('/').next()?.contains('@');
     has_user.then_some("the address must not contain a user or a password")
 }

@@ -14,6 +14,9 @@ pub const MQTT_STATE_TOPIC: &str = "__mqtt_state";
 /// The topic with the refused messages of MQTT 3. It is an ordinary topic, so that operators can configure and delete it.
 pub const MQTT_REFUSED_TOPIC: &str = "__mqtt_refused";
 
+/// The consumer group with the marks of a queue's dead letters has this prefix before the queue's name.
+pub const MARK_PREFIX: &str = "ottla-resend.";
+
 pub(crate) const OFFSETS_TOPIC: TopicId = TopicId(*b"consumer_offsets");
 pub(crate) const OFFSETS_LOG: LogId = LogId(u64::MAX);
 

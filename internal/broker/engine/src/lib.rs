@@ -7,6 +7,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `broker_handle`, `lag`, `forwarders` | a network thread's handle; consumer lag; the deprecated methods of release 0.3 |
+//! | `queue_admin` | purges and deletes queues |
 //! | `broker` | starts the parts |
 //! | `operator`, `conditions` | the calls of operators, and the measurements for doctor |
 //! | `delivery` | dead letters and scheduled records |
@@ -49,6 +50,7 @@ mod offsets_topic;
 pub mod operator;
 mod ownership;
 mod partitioner;
+pub mod queue_admin;
 pub mod queues;
 pub mod read;
 pub mod records;

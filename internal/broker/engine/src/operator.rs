@@ -52,6 +52,8 @@ pub enum OperatorCall {
     Queues,
     /// Lists the [conditions](crate::conditions) of the broker that gets the call.
     Conditions,
+    /// Makes the broker that gets the call send an alert, and call its heartbeat's URL.
+    TestAlerts,
 }
 
 /// Selects MQTT sessions. The default selects all.
@@ -120,7 +122,9 @@ impl OperatorCall {
             Self::Sessions(..) | Self::Session(..) | Self::Queues | Self::Conditions => {
                 on_cluster(Operation::Describe)
             }
-            Self::DisconnectUser(_) | Self::Kick(_) | Self::DeleteSession(_) => on_cluster(Operation::Alter),
+            Self::DisconnectUser(_) | Self::Kick(_) | Self::DeleteSession(_) | Self::TestAlerts => {
+                on_cluster(Operation::Alter)
+            }
             Self::MqttRoutes => on_cluster(Operation::DescribeConfigs),
             Self::Retained(..) => (Operation::Read, ResourceKind::Topic, MQTT_STATE_TOPIC),
         }
@@ -133,6 +137,7 @@ impl OperatorCall {
             Self::DisconnectUser(user) => Some(("disconnected a user", vec![user.clone()])),
             Self::Kick(name) => Some(("disconnected an MQTT client", parts(name))),
             Self::DeleteSession(name) => Some(("deleted an MQTT session", parts(name))),
+            Self::TestAlerts => Some(("tested the alerts", Vec::new())),
             Self::Sessions(..)
             | Self::Session(..)
             | Self::Retained(..)
@@ -163,12 +168,22 @@ pub struct Operator {
     mqtt_calls: OnceLock<mpsc::Sender<MqttCall>>,
     /// The MQTT routes of this broker, in words.
     mqtt_routes: OnceLock<String>,
+    /// Reaches the sender of alerts, if there is one.
+    alert_tests: OnceLock<mpsc::Sender<oneshot::Sender<Value>>>,
+}
+
+/// Makes the caller the part that answers [`OperatorCall::TestAlerts`]. Only the first caller gets any calls.
+pub fn receive_alert_tests(operator: &Operator) -> mpsc::Receiver<oneshot::Sender<Value>> {
+    let (sender, tests) = mpsc::channel(1);
+    let _ = operator.alert_tests.set(sender);
+    tests
 }
 
 impl Operator {
     pub(crate) fn new(controller: Arc<Controller>, monitor: Arc<Monitor>) -> Self {
         let (env, security) = (controller.env.clone(), controller.security.clone());
-        Self { env, security, controller, monitor, mqtt_calls: OnceLock::new(), mqtt_routes: OnceLock::new() }
+        let (mqtt_calls, mqtt_routes, alert_tests) = Default::default();
+        Self { env, security, controller, monitor, mqtt_calls, mqtt_routes, alert_tests }
     }
 
     /// Makes the caller the MQTT server that answers calls. Only the first caller gets any. `routes` describes its routes.
@@ -246,6 +261,9 @@ impl Operator {
             self.monitor.measure().await;
             return Ok(json!(self.monitor.health(&|_, _| false)));
         }
+        if let OperatorCall::TestAlerts = call {
+            return self.test_alerts().await;
+        }
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);
         }
@@ -259,6 +277,16 @@ impl Operator {
                 "broker {node} serves MQTT, but does not answer; try again"
             )))
         })
+    }
+
+    async fn test_alerts(&self) -> Result<Value, OperatorError> {
+        let is_off =
+            || OperatorError::NotFound("the broker has neither alert.url nor alert.heartbeat.url".into());
+        let (tests, (sender, answer)) = (self.alert_tests.get().ok_or_else(is_off)?, oneshot::channel());
+        let is_busy =
+            || OperatorError::Unavailable("other tests are running, or the broker is stopping".into());
+        tests.try_send(sender).map_err(|_| is_busy())?;
+        answer.await.map_err(|_| is_busy())
     }
 
     async fn ask_own_mqtt(&self, call: OperatorCall) -> Result<Value, OperatorError> {

@@ -13,7 +13,7 @@ use crate::{
     change::{ENTRY_BYTES, Given, SettingChanges, check_stored, held_bytes, to_stored},
     error::{Scope, SettingError},
     isolation::Isolation,
-    queues::{DEAD_LETTERS_TOPIC, text},
+    queues::{DEAD_LETTERS_TOPIC, DELIVERY_PAUSED, text},
     start_rule::StartRule,
     table::Setting,
     topic::from_broker,
@@ -23,6 +23,8 @@ use crate::{
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
+const DELIVERIES: &str = "share.delivery.count.limit";
+const WORK_QUEUE: &str = "share.work.queue.enable";
 const STANDBYS: &str = "streams.num.standby.replicas";
 pub(crate) const STANDBYS_MAX: &str = "group.streams.max.standby.replicas";
 
@@ -43,11 +45,7 @@ pub(crate) const BOUNDS: [(&str, &str, &str); 11] = [
         "group.streams.min.session.timeout.ms",
         "group.streams.max.session.timeout.ms",
     ),
-    (
-        "share.delivery.count.limit",
-        "group.share.min.delivery.count.limit",
-        "group.share.max.delivery.count.limit",
-    ),
+    (DELIVERIES, "group.share.min.delivery.count.limit", "group.share.max.delivery.count.limit"),
     (
         "share.heartbeat.interval.ms",
         "group.share.min.heartbeat.interval.ms",
@@ -99,7 +97,12 @@ impl OwnGroupSettings {
         let changed = Self { given: changes.apply(Scope::Group, &self.given)? };
         // A stored value may be from other limits. It must not block changes of the other settings.
         let is_new = |name: &str| self.given(name) != changed.given(name);
-        let bounds = BOUNDS.map(|(name, min, max)| (name, broker.number(min), broker.number(max)));
+        let values = Resolved { group: &changed, broker };
+        let bounds = BOUNDS.map(|(name, min, max)| match name {
+            // Kafka has no single attempt.
+            DELIVERIES if values.boolean(WORK_QUEUE) => (name, 1, broker.number(max)),
+            _ => (name, broker.number(min), broker.number(max)),
+        });
         for (name, min, max) in bounds.into_iter().chain([(STANDBYS, 0, broker.number(STANDBYS_MAX))]) {
             if let Some(Value::Number(given)) = changed.given(name)
                 && is_new(name)
@@ -109,7 +112,6 @@ impl OwnGroupSettings {
                 return Err(SettingError::Invalid { name, value: given.to_string(), demand });
             }
         }
-        let values = Resolved { group: &changed, broker };
         let pairs = [
             (HEARTBEAT_INTERVAL, SESSION_TIMEOUT),
             ("share.heartbeat.interval.ms", "share.session.timeout.ms"),
@@ -207,6 +209,8 @@ pub struct QueueSettings {
     /// The group's own limit of unfinished records. The rules have a lower one while memory is short.
     pub record_locks_max: i64,
     pub is_work_queue: bool,
+    /// Whether an operator has paused the deliveries.
+    pub is_paused: bool,
 }
 
 impl QueueSettings {
@@ -219,7 +223,7 @@ impl QueueSettings {
         let dead_letters = text(&values, DEAD_LETTERS_TOPIC);
         let backoff = time("share.retry.backoff.ms");
         let record_locks_max = values.number("share.partition.max.record.locks");
-        let is_work_queue = values.boolean("share.work.queue.enable");
+        let is_work_queue = values.boolean(WORK_QUEUE);
         let is_committed = values.has("share.isolation.level", "read_committed");
         Self {
             members: MemberSettings {
@@ -230,7 +234,7 @@ impl QueueSettings {
             },
             rules: Rules {
                 lock: time("share.record.lock.duration.ms"),
-                deliveries_max: values.number("share.delivery.count.limit"),
+                deliveries_max: values.number(DELIVERIES),
                 unfinished_max: record_locks_max,
                 overtaken_max: Self::OVERTAKEN_MAX,
                 backoff,
@@ -247,6 +251,7 @@ impl QueueSettings {
             copies_records: values.boolean("errors.deadletterqueue.copy.record.enable"),
             record_locks_max,
             is_work_queue,
+            is_paused: values.boolean(DELIVERY_PAUSED),
         }
     }
 }

@@ -1,13 +1,20 @@
-// The page of a share group, and the list of waiting messages.
+// The page of queues, that of a share group, and the list of waiting messages.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after } from "node:test";
 import { setUp } from "./support/user.js";
 import { worker } from "./support/worker.js";
 
 // The worker sends no heartbeats and renews no locks.
 const LIMITS = ["session.timeout", "max.session.timeout", "record.lock.duration", "max.record.lock.duration"];
 const { broker, scenario } = setUp("durability=os", ...LIMITS.map((it) => `group.share.${it}.ms=1800000`));
+
+const folder = await mkdtemp(join(tmpdir(), "ottla-jobs-"));
+after(() => rm(folder, { recursive: true }));
 
 /** @param {string} line */
 const run = async (line) => assert.deepEqual(await once(broker.client(...line.split(" ")), "exit"), [0, null]);
@@ -45,4 +52,37 @@ scenario("a share group shows its backlog, sends its dead letters again, and is 
   await member.leave();
   await user.clicks("Reset offsets", "Preview", "Reset", "Close");
   await user.sees("Backlog 4 In flight 0");
+});
+
+scenario("the page of queues pauses, purges and deletes one, and handles single letters", async (user) => {
+  await run("queue create mails -p 1 --set share.delivery.count.limit=1");
+  await writeFile(join(folder, "jobs"), "one\ntwo\nthree\n");
+  await writeFile(join(folder, "job"), "echo '<b>no such user</b>' >&2; exit 3");
+  await run(`produce mails -l ${join(folder, "jobs")}`);
+  await run(`queue work mails --idle 0s --error-output -- sh ${join(folder, "job")}`);
+
+  await user.opens("queues");
+  await user.sees("mails Active 0 0 3");
+  await user.clicks("Show dead letters of mails");
+  await user.sees("mails-0, offset 0 1 exit code 3");
+  await user.page.$eval("details", (it) => it.setAttribute("open", ""));
+  await user.sees("<b>no such user</b>");
+  await user.inspects("queues");
+  await user.clicks("Retry letter 0:1", "Send");
+  await user.sees("The broker has sent 1 message again.");
+  await user.clicks("Discard letter 0:0", "Discard");
+  await user.sees("mails Active 0 1 1");
+  await user.clicks("Discard all", "Discard");
+  await user.sees("No dead letters are left.");
+
+  await user.clicks("Pause mails");
+  await user.sees("mails Paused");
+  await user.clicks("Resume mails", "Purge mails", "Purge");
+  await user.sees("The queue has skipped 1 job.");
+  await user.sees("mails Active 0 0 0");
+  await user.clicks("Delete mails");
+  await user.sees("The topic dlq.mails is deleted too, with all its messages.");
+  await user.inspects("delete-queue");
+  await user.clicks("Delete");
+  await user.page.waitForFunction(() => !document.body.textContent?.includes("mails"));
 });

@@ -12,6 +12,7 @@ import { LoginPage, SignOut } from "./pages/login.js";
 import { MemoryPage } from "./pages/memory.js";
 import { MqttPage } from "./pages/mqtt/index.js";
 import { OverviewPage } from "./pages/overview.js";
+import { QueuesPage } from "./pages/queues.js";
 import { SchemasPage } from "./pages/schemas/index.js";
 import { SecurityPage } from "./pages/security/index.js";
 import { SettingsPage } from "./pages/settings.js";
@@ -26,6 +27,7 @@ const SECTIONS = {
   "": "Overview",
   topics: "Topics",
   groups: "Groups",
+  queues: "Queues",
   schemas: "Schemas",
   transactions: "Transactions",
   mqtt: "MQTT",
@@ -48,6 +50,8 @@ function Page({ parts: [section, ...parts], query, broker }) {
       return name ? h(TopicPage, { name, tab, query, broker }) : h(TopicsPage, { broker });
     case "groups":
       return name ? h(GroupPage, { id: name }) : h(GroupsPage, {});
+    case "queues":
+      return h(QueuesPage, {});
     case "schemas":
       return h(SchemasPage, { name, query, broker });
     case "transactions":

@@ -150,6 +150,8 @@ type DeadLetter = {
   source: { topic: string; partition: number; offset: number };
   deliveries: number | null;
   reason: string | null;
+  error?: string | null;
+  output?: string | null;
   has_copy: boolean;
   preview: string | null;
 };
@@ -161,6 +163,15 @@ type DeadLetterList = {
   other_partitions: number;
 };
 type Resent = { sent: number; skipped: number; more: boolean };
+type Discarded = { discarded: number; more: boolean };
+type Queue = Lag & {
+  id: string;
+  members: number | null;
+  paused: boolean;
+  dead_letter_topic: string | null;
+  dead_letters: number | null;
+};
+type QueueTopics = { topics: { topic: string; kept_because: string | null }[] };
 type OffsetChange = { topic: string; partition: number; old: number | null; new: number };
 
 type MemoryUse = { name: string; doc: string; bytes: number; limit: number | null; in_budget: boolean };

@@ -1,6 +1,6 @@
 //! The faults that the HTTP server finds.
 
-use ottla_storage::conditions::{Cause, Severity};
+use ottla_storage::conditions::{Cause, Command, Severity};
 
 pub(crate) static NETWORK_THREAD_STUCK: Cause = Cause {
     code: "network-thread-stuck",
@@ -9,5 +9,41 @@ pub(crate) static NETWORK_THREAD_STUCK: Cause = Cause {
     why: "Its clients get no answers.",
     fix: "Look for a disk that hangs, for swapping, and for a panic in the log. If it lasts, restart the broker.",
     command: None,
+    ends_after: None,
+};
+pub(crate) static GROUP_STUCK: Cause = Cause {
+    code: "group-stuck",
+    severity: Severity::Warning,
+    what: "A group commits nothing in a topic or a partition, while its lag there grows.",
+    why: "Its consumers have stopped or hang, so nobody handles the new records.",
+    fix: "Start the consumers, or read their logs. If nobody needs the group, delete it. This shows its members:",
+    command: Command::client("ottla group describe"),
+    ends_after: None,
+};
+pub(crate) static DISK_FILLING: Cause = Cause {
+    code: "disk-filling",
+    severity: Severity::Warning,
+    what: "At the present growth, the disk will be full within days.",
+    why: "The broker refuses records once the disk has no room.",
+    fix: "Enlarge the disk, shorten the retention of the largest topics, or set log.retention.disk.percent. This lists the topics:",
+    command: Command::client("ottla topic list"),
+    ends_after: None,
+};
+pub(crate) static ALERTS_FAIL: Cause = Cause {
+    code: "alerts-fail",
+    severity: Severity::Warning,
+    what: "The broker cannot deliver an alert.",
+    why: "Nobody hears of its faults. It keeps trying.",
+    fix: "Check alert.url and its receiver. This sends a test:",
+    command: Command::client("ottla alert test"),
+    ends_after: None,
+};
+pub(crate) static HEARTBEAT_FAILS: Cause = Cause {
+    code: "heartbeat-fails",
+    severity: Severity::Warning,
+    what: "The broker cannot call the URL of its heartbeat.",
+    why: "The service behind it may take the broker for dead, or may not watch it at all.",
+    fix: "Check alert.heartbeat.url. This calls it:",
+    command: Command::client("ottla alert test"),
     ends_after: None,
 };

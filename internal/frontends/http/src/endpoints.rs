@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use crate::{
     api::{
         dead_letters, empty, groups, jobs, offsets, open_transactions, operator, permissions, produce,
-        quotas, records, scheduled, settings, topics, transactions, users, waiting,
+        queues, quotas, records, scheduled, settings, topics, transactions, users, waiting,
     },
     observe,
     reply::{Answer, Error},
@@ -76,8 +76,14 @@ impl Endpoint {
         DELETE "/api/v1/groups/{group}" => groups::delete, "deletes a group without members";
         GET "/api/v1/groups/{group}/offsets" => offsets::list, "lists committed offsets with their lag";
         POST "/api/v1/groups/{group}/offsets" => offsets::reset, "resets offsets";
-        GET "/api/v1/groups/{group}/dead-letters" => dead_letters::list, "lists the [dead letters](#queues) of a share group that were not sent again";
-        POST "/api/v1/groups/{group}/dead-letters/resend" => dead_letters::resend, "sends them again to their source";
+        GET "/api/v1/queues" => queues::list, "lists [queues](#queues) with their backlog and their open dead letters";
+        POST "/api/v1/groups/{group}/pause" => queues::pause, "keeps all jobs of a queue from its workers";
+        POST "/api/v1/groups/{group}/resume" => queues::resume, "ends that pause";
+        POST "/api/v1/groups/{group}/purge" => queues::purge, "skips the jobs that no worker holds";
+        POST "/api/v1/groups/{group}/delete-queue" => queues::delete, "deletes a queue with its settings, and with its own topics";
+        GET "/api/v1/groups/{group}/dead-letters" => dead_letters::list, "lists the open dead letters of a queue";
+        POST "/api/v1/groups/{group}/dead-letters/resend" => dead_letters::resend, "sends their jobs again";
+        POST "/api/v1/groups/{group}/dead-letters/discard" => dead_letters::discard, "gives their jobs up";
         GET "/api/v1/topics/{topic}/scheduled" => scheduled::list, "[lists the waiting records](../use/schedules.md#over-http) of a topic with a schedule";
         DELETE "/api/v1/topics/{topic}/scheduled" => scheduled::cancel, "cancels those of a key, or all";
         GET "/api/v1/waiting-records" => waiting::list, "counts the scheduled records and dead letters that have not reached their topics";
@@ -128,8 +134,8 @@ impl Endpoint {
 
     pub(crate) fn owner(&self) -> Owner {
         match self.path {
-            // The leaders of the dead-letter topic list and send the letters.
-            path if path.contains("/dead-letters") => Owner::Any,
+            // The leaders of the partitions handle the letters and the jobs.
+            path if path.contains("/dead-letters") || path.ends_with("/purge") => Owner::Any,
             path if path.contains("/groups/{") || path.contains("/transactions/{") => Owner::Coordinator,
             path if path.contains("{broker}") => Owner::Named,
             _ => Owner::Any,
@@ -145,6 +151,7 @@ impl Endpoint {
             "open-transactions",
             "users",
             "permissions",
+            "queues",
             "quotas",
             "waiting-records",
         ];

@@ -11,6 +11,7 @@
 //! | `body`, `memory` | read a body, and take memory from the budget |
 //! | `services` | the state that all requests share, with that of reports (`observed`) and of `searches` |
 //! | `observe` | metrics, memory, history, findings and connections |
+//! | `alerts`, `alerting` | what the operator hears of conditions; the tasks that send it |
 //! | `api`, `lag` | topics, records, groups and settings; snapshots of the engine's consumer lag |
 //! | `cluster`, `missing` | the parts of an answer that other brokers have, and its gaps |
 //! | `forward`, `peer_service` | pass a client's request to other brokers, and answer their calls |
@@ -23,6 +24,8 @@
 //! Architecture invariants: everything runs on one thread of its own, so no request holds up a network thread. This crate calls
 //! the engine, and knows no Kafka requests.
 
+mod alerting;
+mod alerts;
 mod api;
 mod body;
 mod bootstrap;
@@ -58,6 +61,7 @@ mod socket;
 mod status;
 mod workers;
 
+pub use alerts::AlertConfig;
 pub use bootstrap::Bootstrap;
 pub use connection::CertificateSource;
 pub use front::{FaultCall, FaultRoutes, Front};

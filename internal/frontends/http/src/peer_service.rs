@@ -16,6 +16,7 @@ use tokio::{
 };
 
 use crate::{
+    alerting,
     cluster::{
         PATIENCE,
         calls::{Passed, Question},
@@ -68,6 +69,9 @@ async fn answer(services: &Rc<Services>, question: Question) -> Answer {
         Question::Survey => Reply::of(&survey::Share::of(broker, &services.lag, &services.rates).await),
         Question::Partitions(lookups, detail) => Reply::of(&leaders::look(broker, &lookups, &detail).await?),
         Question::Jobs(call) => Reply::of(&services.workers.answer_peer(call).await),
+        Question::Alerts(sender, ledger) => {
+            Reply::of(&alerting::answer_sender(services, sender, ledger).await)
+        }
         Question::Request(passed) => passed.answer(services).await,
     }
 }

@@ -23,6 +23,8 @@ use tokio::{
 };
 
 use crate::{
+    alerting,
+    alerts::{AlertConfig, Alerts},
     bootstrap::Bootstrap,
     connection::{self, Answering, CertificateSource},
     guard::Access,
@@ -43,6 +45,7 @@ pub struct HttpConfig {
     pub access: Access,
     pub tokens: TokenChecks,
     pub bootstrap: Bootstrap,
+    pub alerts: AlertConfig,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,
     /// The most connections of each listener, without those of workers.
@@ -149,7 +152,7 @@ async fn run(
         spawn_local(connection::accept(listener, port, most, tls, answering.clone(), shortage.clone()));
     };
     listeners.into_iter().for_each(|(port, listener)| accept(port, listener));
-    let mut idle = None;
+    let (mut idle, alerts) = (None, Rc::new(Alerts::new(config.alerts)));
     while let Some(phase) = phases.recv().await {
         match phase {
             Phase::AwaitingAddress(listener) => {
@@ -157,7 +160,7 @@ async fn run(
                 spawn_local(async move { accept(Port::Main, listener.await) });
             }
             Phase::Ready(broker, groups, passwords, limits) => {
-                let services = Services::open(broker, groups, passwords, limits);
+                let services = Services::open(broker, groups, passwords, limits, alerts.clone());
                 start_tasks(&services);
                 idle = Some(services.idle());
                 *service.services.borrow_mut() = Ok(services);
@@ -182,4 +185,5 @@ fn start_tasks(services: &Rc<Services>) {
     let cluster = services.broker().ownership().peers();
     spawn_local(peer_service::serve(Rc::downgrade(services), cluster.serve(PeerService::Http)));
     spawn_local(observe::note_departures(Rc::downgrade(services), cluster.changes()));
+    alerting::start(services);
 }

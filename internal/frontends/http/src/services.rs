@@ -9,6 +9,7 @@ use ottla_network::{ConnectionLimits, Passwords};
 use tokio::sync::Semaphore;
 
 use crate::{
+    alerts::Alerts,
     body::BodyMemory,
     cluster::survey::{Survey, Surveys},
     lag::Lag,
@@ -39,6 +40,7 @@ pub(crate) struct Services {
     pub(crate) surveys: Surveys,
     pub(crate) rates: Rates,
     pub(crate) observed: Observed,
+    pub(crate) alerts: Rc<Alerts>,
     pub(crate) searches: Searches,
     pub(crate) workers: Rc<Workers>,
     /// A worker's answer to a job holds a permit until it is durable.
@@ -54,6 +56,7 @@ impl Services {
         groups: Groups,
         passwords: Arc<Passwords>,
         limits: ConnectionLimits,
+        alerts: Rc<Alerts>,
     ) -> Rc<Self> {
         let [lag, cluster_lag] = [(); 2].map(|()| Lag::new(broker.clone(), groups.clone()));
         let searches = Searches::new(&broker);
@@ -80,6 +83,7 @@ impl Services {
             searches,
             rates: Rates::default(),
             observed: Observed::default(),
+            alerts,
         })
     }
 

@@ -55,7 +55,8 @@ impl Server {
                     OperatorCall::DisconnectUser(_)
                     | OperatorCall::MqttRoutes
                     | OperatorCall::Queues
-                    | OperatorCall::Conditions => {
+                    | OperatorCall::Conditions
+                    | OperatorCall::TestAlerts => {
                         Err(OperatorError::Invalid("this call is not for the MQTT server".into()))
                     }
                 }

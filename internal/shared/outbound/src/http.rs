@@ -2,7 +2,13 @@
 //!
 //! Only the address in the URL is contacted: there are no redirects and no proxies. Each request has its own connection.
 
-use std::{error::Error, iter, sync::Arc, thread, time::Duration};
+use std::{
+    error::Error,
+    iter,
+    sync::Arc,
+    thread,
+    time::{Duration, SystemTime},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http_body_util::{BodyExt, Full};
@@ -24,7 +30,10 @@ use tokio::{
 };
 use tower_service::Service;
 
-use crate::{tls::tls_config, verify::CertificateFault};
+use crate::{
+    tls::{TrustError, tls_config, trusted},
+    verify::CertificateFault,
+};
 
 /// How long a request that has ended waits for its thread that looks up names. Nothing can interrupt a lookup.
 const LOOKUP_END_MAX: Duration = Duration::from_millis(100);
@@ -60,7 +69,20 @@ pub struct HttpClient {
 #[derive(Debug)]
 pub struct Response {
     pub status: u16,
+    /// The wait that the header `Retry-After` asks for.
+    pub retry_after: Option<Duration>,
     pub body: Result<Vec<u8>, HttpError>,
+}
+
+/// The reason why there is no client for a URL. The text does not repeat the URL.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    #[error(
+        "this is no valid URL: begin with http:// or https://, and write a space, or / and # in a password, as %20, %2F and %23"
+    )]
+    Invalid,
+    #[error(transparent)]
+    Trust(#[from] TrustError),
 }
 
 /// The reason why a response or its body did not arrive. The text repeats neither the URL nor the response.
@@ -96,6 +118,23 @@ impl HttpClient {
             body_bytes_max,
             is_cancelled: watch::Sender::new(false),
         }
+    }
+
+    /// Checks a URL, and trusts the authorities of the system if it needs any.
+    pub fn for_url(url: &str, timeout: Duration, body_bytes_max: usize) -> Result<Self, UrlError> {
+        let uri = url.parse::<Uri>().ok().filter(has_valid_address);
+        let roots = match uri.as_ref().and_then(Uri::scheme_str) {
+            Some("http") => Vec::new(),
+            Some("https") => trusted(None)?,
+            _ => return Err(UrlError::Invalid),
+        };
+        Ok(Self::new(roots, timeout, body_bytes_max))
+    }
+
+    /// Sends a GET request. It runs on the caller's runtime.
+    #[boxed]
+    pub async fn fetch(&self, url: &str) -> Result<Response, HttpError> {
+        self.call(url, "*/*", None, None).await
     }
 
     /// Sends a GET request, and blocks. `login` is `USER:PASSWORD` for basic authentication, and takes precedence over a user in the URL.
@@ -160,8 +199,12 @@ impl HttpClient {
         let stream = timeout_at(deadline, self.connect(uri)).await.map_err(late)??;
         let (response, _connection) =
             timeout_at(deadline, Self::send(stream, request)).await.map_err(late)?.map_err(failed)?;
-        let status = response.status().as_u16();
-        Ok(Response { status, body: timeout_at(deadline, self.body(response)).await.map_err(late).flatten() })
+        let (status, retry_after) = (response.status().as_u16(), retry_after(response.headers()));
+        Ok(Response {
+            status,
+            retry_after,
+            body: timeout_at(deadline, self.body(response)).await.map_err(late).flatten(),
+        })
     }
 
     async fn connect(&self, uri: Uri) -> Result<Stream, HttpError> {
@@ -222,7 +265,8 @@ fn request(
         .header(header::USER_AGENT, concat!("ottla/", env!("CARGO_PKG_VERSION")))
         .header(header::ACCEPT, accept);
     let user = user.map(|user| if user.contains(':') { user.into() } else { format!("{user}:") });
-    if let Some(login) = login.or(user.as_ref().map(String::as_bytes)) {
+    let user = user.map(|user: String| Vec::from_iter(percent_encoding::percent_decode_str(&user)));
+    if let Some(login) = login.or(user.as_deref()) {
         request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)));
     }
     let Some((headers, body)) = post else { return Ok(request.body(Full::default())?) };
@@ -230,6 +274,25 @@ fn request(
         request.method(Method::POST).header(header::CONTENT_LENGTH, body.len()).body(Full::new(body))?;
     request.headers_mut().extend(headers);
     Ok(request)
+}
+
+/// The parser takes a wrong port for none, which would send the requests to the default port.
+fn has_valid_address(uri: &Uri) -> bool {
+    uri.authority().is_some_and(|it| {
+        let address = it.as_str().rsplit('@').next();
+        !it.host().is_empty() && (it.port().is_some() || address == Some(it.host()))
+    })
+}
+
+/// The header has seconds or a date. A date counts from the server's own, if the response has that.
+#[allow(clippy::disallowed_methods, reason = "another server's dates are in real time")]
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = |name| headers.get(name)?.to_str().ok();
+    let date = |name| httpdate::parse_http_date(text(name)?).ok();
+    let seconds = text(header::RETRY_AFTER)?.parse().ok().map(Duration::from_secs);
+    seconds.or_else(|| {
+        date(header::RETRY_AFTER)?.duration_since(date(header::DATE).unwrap_or_else(SystemTime::now)).ok()
+    })
 }
 
 /// Keeps the innermost cause. The others only name the step that failed.

@@ -93,7 +93,7 @@ impl Http {
         }
     }
 
-    fn read<T: DeserializeOwned>(&self, Response { status, body }: Response) -> Result<Option<T>, Error> {
+    fn read<T: DeserializeOwned>(&self, Response { status, body, .. }: Response) -> Result<Option<T>, Error> {
         let body = body.map_err(|error| self.failed(&error));
         let advice = match status {
             200 => match serde_json::from_slice(&body?) {

@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
 pub mod acl;
+mod alert;
 mod apply;
 mod client_config;
 mod cluster;
@@ -59,7 +60,7 @@ pub enum Command {
     Consume(Single<consume::Flags>),
     /// Print the last value of a key
     Get(Single<consume::get::Flags>),
-    /// Create a job queue, run its jobs, count them, or retry the dead ones
+    /// Create, run, pause or purge a job queue, and retry its dead jobs
     Queue(Family<queue::Command>),
     /// Add, check, show, delete or import schemas
     Schema(Family<schema::Command>),
@@ -86,6 +87,8 @@ pub enum Command {
     /// Save the connections to clusters under names, and select one
     #[command(subcommand)]
     Profile(profile::Command),
+    /// Test the alerts that the brokers send
+    Alert(Family<alert::Command>),
     /// Find out what is wrong with the connection or the cluster, and how to mend it
     Doctor(Single<doctor::Flags>),
 }
@@ -114,6 +117,7 @@ pub struct Single<F: Args> {
 pub fn run(command: Command) -> ExitCode {
     match command {
         Command::Topic(it) => execute(&it.options, async |context| topic::run(it.command, context).await),
+        Command::Produce(ref it) if let Some(code) = produce::supervisor::run_if_asked(&it.flags) => code,
         Command::Produce(it) => execute(&it.options, async |context| produce::run(it.flags, context).await),
         Command::Consume(it) => execute(&it.options, async |context| consume::run(it.flags, context).await),
         Command::Get(it) => execute(&it.options, async |context| consume::get::run(it.flags, context).await),
@@ -134,6 +138,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Profile(it) => {
             ExitCode::from(profile::run(it).map_or_else(Failure::report, |()| Exit::Success) as u8)
         }
+        Command::Alert(it) => execute(&it.options, async |context| alert::run(it.command, context).await),
         Command::Doctor(it) => execute(&it.options, async |context| doctor::run(it.flags, context).await),
     }
 }

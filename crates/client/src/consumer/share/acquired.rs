@@ -92,6 +92,7 @@ impl Acquired {
                 shared,
                 expires_at,
                 outcome,
+                note: Box::default(),
                 _slot,
             }));
         }
@@ -107,7 +108,7 @@ impl Acquired {
     fn pass(&mut self, shared: &SharedLedger, end: i64, outcome: Outcome) {
         while let Some(range) = self.ranges.front_mut().filter(|it| it.first_offset < end) {
             let span = Span { first: range.first_offset, last: range.last_offset.min(end - 1), outcome };
-            shared.acknowledge(&self.origin, span, self.expires_at);
+            shared.acknowledge(&self.origin, span, self.expires_at, &[]);
             if range.last_offset < end {
                 self.ranges.pop_front();
             } else {

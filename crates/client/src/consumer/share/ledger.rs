@@ -6,6 +6,7 @@
 use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
 use ottla_lean::{LeanSort, SortedMap, SortedSet};
+use ottla_protocol::{FAILURE_NOTES, TaggedFields};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
@@ -117,6 +118,8 @@ pub(super) struct PartitionAcks {
     renewals: SortedSet<i64>,
     /// The accepts whose locks have expired.
     late: SortedSet<i64>,
+    /// The value of the field `FAILURE_NOTES`.
+    notes: Vec<u8>,
 }
 
 impl SharedLedger {
@@ -156,9 +159,19 @@ impl SharedLedger {
         }
     }
 
+    /// The tagged fields that go with the outcomes of a partition, while those are being sent.
+    pub(super) fn tagged_fields(&self, broker: i32, id: &PartitionId) -> TaggedFields {
+        let (ledger, mut fields) = (self.ledger.lock(), TaggedFields::default());
+        let sent = ledger.leaders.get(&broker).and_then(|it| it.sent.partitions.get(id));
+        if let Some(partition) = sent.filter(|it| !it.notes.is_empty()) {
+            fields.insert(FAILURE_NOTES, partition.notes.clone().into());
+        }
+        fields
+    }
+
     /// Queues an acknowledgement. If its lock has expired, only an accept can still count. That fails here too if the member may
     /// have got the record again: the broker would refuse the second outcome, and the others of its partition with it.
-    pub(super) fn acknowledge(&self, origin: &Origin, span: Span, expires_at: Instant) {
+    pub(super) fn acknowledge(&self, origin: &Origin, span: Span, expires_at: Instant, note: &[u8]) {
         let (now, mut guard) = (Instant::now(), self.ledger.lock());
         let ledger = &mut *guard;
         if ledger.is_closing {
@@ -175,7 +188,7 @@ impl SharedLedger {
             }
             Some(Leader { waiting, .. }) => {
                 ledger.count += 1;
-                waiting.add(origin, span, now >= expires_at);
+                waiting.add(origin, span, now >= expires_at, note);
                 if waiting.first.is_none() {
                     waiting.first = Some((ledger.count, now));
                     drop(guard);
@@ -249,12 +262,13 @@ impl Ledger {
 }
 
 impl Acks {
-    fn add(&mut self, origin: &Origin, span: Span, is_late: bool) {
+    fn add(&mut self, origin: &Origin, span: Span, is_late: bool, note: &[u8]) {
         let new = || PartitionAcks {
             key: origin.key.clone(),
             outcomes: Vec::new(),
             renewals: SortedSet::new(),
             late: SortedSet::new(),
+            notes: Vec::new(),
         };
         let partition = self.partitions.entry(origin.id).or_insert_with(new);
         if span.outcome == Outcome::Renew {
@@ -266,6 +280,7 @@ impl Acks {
             partition.late.insert(span.first);
             return;
         }
+        partition.notes.extend_from_slice(note);
         match partition.outcomes.last_mut() {
             Some(last) if last.outcome == span.outcome && last.last.checked_add(1) == Some(span.first) => {
                 last.last = span.last;
@@ -320,7 +335,7 @@ mod tests {
         let given =
             [(7, Renew), (9, Renew), (7, Reject), (2, Accept), (3, Accept), (0, Release), (3, Reject)];
         for (offset, outcome) in given {
-            acks.add(&origin, span((offset, offset, outcome)), false);
+            acks.add(&origin, span((offset, offset, outcome)), false, &[]);
         }
         assert_eq!(acks.outcomes()[&id], [(0, 0, Release), (2, 3, Accept), (7, 7, Reject)].map(span));
         assert_eq!(acks.renewals()[&id], [span((9, 9, Renew))]);

@@ -24,6 +24,8 @@ pub struct ShareRecord {
     pub(super) expires_at: Instant,
     /// The outcome that `drop` sends.
     pub(super) outcome: Outcome,
+    /// Goes to the broker with that outcome.
+    pub(super) note: Box<[u8]>,
     pub(super) _slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -51,6 +53,19 @@ impl ShareRecord {
         if now < self.expires_at {
             self.expires_at = now + self.origin.renewal;
         }
+    }
+
+    /// For `ottla queue work`: sends an entry of `FAILURE_NOTES` with the outcome.
+    #[doc(hidden)]
+    pub fn explain(&mut self, note: Vec<u8>) {
+        self.note = note.into();
+    }
+
+    /// For `ottla queue work`: sends no outcome, because the member has got the record again.
+    #[doc(hidden)]
+    pub fn abandon(mut self) {
+        // Nobody releases a record whose lock has expired.
+        self.expires_at = Instant::now();
     }
 
     /// How often the group has got the record, from 1.
@@ -100,7 +115,7 @@ impl ShareRecord {
 
     fn send(&self, outcome: Outcome) {
         let span = Span { first: self.offset(), last: self.offset(), outcome };
-        self.shared.acknowledge(&self.origin, span, self.expires_at);
+        self.shared.acknowledge(&self.origin, span, self.expires_at, &self.note);
     }
 }
 

@@ -286,6 +286,7 @@ impl<'a> Session<'a> {
         bytes: usize,
         records: i32,
     ) -> ShareFetchRequest {
+        let (shared, broker) = (self.member.shared.clone(), self.broker);
         let batch = |span: &Span| share_fetch::AcknowledgementBatch {
             first_offset: span.first,
             last_offset: span.last,
@@ -295,7 +296,7 @@ impl<'a> Session<'a> {
         let partition = |id: &PartitionId| FetchPartition {
             partition_index: id.1,
             acknowledgement_batches: outcomes.get(id).into_iter().flatten().map(batch).collect(),
-            ..Default::default()
+            unknown_tagged_fields: shared.tagged_fields(broker, id),
         };
         let topic = |(topic_id, partitions)| FetchTopic { topic_id, partitions, ..Default::default() };
         let forget = |(topic_id, partitions)| ForgottenTopic { topic_id, partitions, ..Default::default() };
@@ -335,6 +336,7 @@ impl<'a> Session<'a> {
     }
 
     async fn send_acks(&mut self, acks: Outgoing, closes: bool) -> Result<(), Error> {
+        let (shared, broker) = (self.member.shared.clone(), self.broker);
         let batch = |span: &Span| share_acknowledge::AcknowledgementBatch {
             first_offset: span.first,
             last_offset: span.last,
@@ -354,7 +356,7 @@ impl<'a> Session<'a> {
                     AcknowledgePartition {
                         partition_index: id.1,
                         acknowledgement_batches,
-                        ..Default::default()
+                        unknown_tagged_fields: shared.tagged_fields(broker, id),
                     },
                 )
             });

@@ -108,6 +108,33 @@ pub(super) static QUEUE_FAILING: Cause = Cause {
     command: Command::client("ottla queue describe"),
     ends_after: None,
 };
+pub(super) static QUEUE_DEAD_LETTERS: Cause = Cause {
+    code: "queue-dead-letters",
+    severity: Severity::Warning,
+    what: "A queue has new dead letters.",
+    why: "Their jobs have failed for good, and nobody runs them again.",
+    fix: "Fix the cause. Then use `ottla queue retry` or `ottla queue discard`. This lists the letters with their reasons:",
+    command: Command::client("ottla queue dead-letters"),
+    ends_after: None,
+};
+pub(super) static QUEUE_OLD_LETTERS: Cause = Cause {
+    code: "queue-old-letters",
+    severity: Severity::Note,
+    what: "A queue has dead letters that are older than a day.",
+    why: "Nobody has retried or discarded them.",
+    fix: "This lists them:",
+    command: Command::client("ottla queue dead-letters"),
+    ends_after: None,
+};
+pub(super) static QUEUE_PAUSED: Cause = Cause {
+    code: "queue-paused",
+    severity: Severity::Note,
+    what: "Somebody has paused a queue.",
+    why: "Its workers get no jobs.",
+    fix: "To resume it:",
+    command: Command::client("ottla queue resume"),
+    ends_after: None,
+};
 pub(super) static QUEUE_OVERSIZED: Cause = Cause {
     code: "queue-oversized",
     severity: Severity::Problem,

@@ -1,25 +1,29 @@
 //! Measures what holds up share groups, scheduled records and dead letters.
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use ottla_storage::{
     StateStoreError,
     conditions::{Case, CommandKind, Named},
 };
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{
     Monitor, PATIENCE,
     causes::{
-        DEAD_LETTERS_BLOCKED, QUEUE_FAILING, QUEUE_OVERSIZED, QUEUE_SPACE, QUEUE_STALLED, SCHEDULE_BLOCKED,
+        DEAD_LETTERS_BLOCKED, QUEUE_DEAD_LETTERS, QUEUE_FAILING, QUEUE_OLD_LETTERS, QUEUE_OVERSIZED,
+        QUEUE_PAUSED, QUEUE_SPACE, QUEUE_STALLED, SCHEDULE_BLOCKED,
     },
 };
 use crate::{
-    delivery::{Obstacle, Waiting},
+    delivery::{Obstacle, Waiting, count_open_letters},
     settings::{DEAD_LETTERS_ENABLE, SCHEDULE_TARGET},
     shell,
 };
+
+/// Dead letters are new for this long. A daily check still sees them.
+const NEW_LETTER_MS: i64 = 25 * 3_600_000;
 
 pub(super) fn measure(monitor: &Monitor) {
     let stalled = |(group, partitions): (Arc<str>, usize)| {
@@ -33,19 +37,51 @@ pub(super) fn measure(monitor: &Monitor) {
         .env
         .conditions
         .set(&QUEUE_STALLED, monitor.queues.stalled_groups().into_iter().map(stalled).collect());
-    let failing = |(group, partitions): (Arc<str>, usize)| {
-        Case::new(&group, &format_args!("failing partitions: {partitions}"))
-            .with_argument(&group)
-            .naming(Named::Group(group.to_string()))
-    };
-    let failing = monitor.queues.failing_groups().into_iter().map(failing);
+    let failing = monitor.queues.failing_groups().into_iter();
+    let failing =
+        failing.map(|(group, partitions)| about(&group, &format_args!("failing partitions: {partitions}")));
     monitor.env.conditions.set(&QUEUE_FAILING, failing.collect());
+    let (settings, ownership) = (&monitor.env.live_settings, &monitor.env.ownership);
+    let own = settings.groups_with_settings().into_iter().filter(|it| ownership.coordinates(it));
+    let paused = own.filter(|it| settings.queue_settings(it).is_paused);
+    monitor.env.conditions.set(&QUEUE_PAUSED, paused.map(|it| about(&it, &"it delivers nothing")).collect());
     let oversized =
         |(topic, what): (Arc<str>, String)| Case::new(&topic, &what).naming(Named::Topic(topic.to_string()));
     monitor
         .env
         .conditions
         .set(&QUEUE_OVERSIZED, monitor.delivery.oversized_records().into_iter().map(oversized).collect());
+}
+
+/// Measures the dead letters that nobody has handled. The cases have no reasons, because those can contain secrets.
+pub(super) async fn measure_letters(monitor: &Monitor) {
+    let counts = count_open_letters(&monitor.delivery, Instant::now() + PATIENCE).await;
+    let (conditions, now) = (&monitor.env.conditions, monitor.env.clock.wall());
+    let (mut new, mut old, mut is_unknown) = (Vec::new(), Vec::new(), false);
+    let before = conditions.cases(QUEUE_DEAD_LETTERS.code);
+    for (group, count) in &counts {
+        let bound = if count.is_partial { "at least " } else { "" };
+        let case = about(group, &format_args!("open letters: {bound}{}", count.letters));
+        match count.newest {
+            Some(time) if now.0.saturating_sub(time.0) < NEW_LETTER_MS => new.push(case),
+            _ if count.is_partial => {
+                is_unknown = true;
+                new.extend(before.iter().find(|it| it.subject == case.subject).cloned());
+            }
+            Some(_) => old.push(case),
+            None => {}
+        }
+    }
+    conditions.set(&QUEUE_DEAD_LETTERS, new);
+    conditions.set(&QUEUE_OLD_LETTERS, old);
+    if is_unknown {
+        conditions.set_unknown(&QUEUE_DEAD_LETTERS, &"the broker has not read all dead letters yet");
+    }
+}
+
+/// A case about a group, whose name ends the command.
+fn about(group: &str, detail: &dyn Display) -> Case {
+    Case::new(group, detail).with_argument(group).naming(Named::Group(group.into()))
 }
 
 /// Reports the jobs that were deleted while no worker ran.

@@ -38,7 +38,12 @@ impl Monitor {
     /// Repeats all measurements. If the disk or the database does not answer in two seconds, their conditions become unknown.
     #[boxed]
     pub async fn measure(&self) {
-        tokio::join!(disk::measure(self), queues::measure_waiting(self), queues::measure_deleted(self));
+        tokio::join!(
+            disk::measure(self),
+            queues::measure_waiting(self),
+            queues::measure_deleted(self),
+            queues::measure_letters(self)
+        );
         precautions::measure(self);
         self.measure_in_memory();
     }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_lean::SortedMap;
-use ottla_records::TimestampMs;
+use ottla_records::{LogId, TimestampMs};
 use ottla_storage::RouteRow;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -34,6 +34,19 @@ pub struct Delivery {
     /// The routes whose owner may not read the first letter's copy, each with that letter's due time and source topic.
     pub(super) denied_copies: Mutex<SortedMap<RouteRow, (TimestampMs, String)>>,
     oversized: Mutex<SortedMap<Arc<str>, Oversized>>,
+    /// The open dead letters so far, by the queue and the log.
+    pub(super) tallies: Mutex<SortedMap<(Arc<str>, LogId), Tally>>,
+}
+
+/// A count of open dead letters in one partition.
+#[derive(Clone, Copy)]
+pub(super) struct Tally {
+    /// It is valid only for the mark with this hash.
+    pub(super) mark_hash: u64,
+    /// The next offset to read.
+    pub(super) next: i64,
+    pub(super) letters: u64,
+    pub(super) newest: Option<TimestampMs>,
 }
 
 /// The report of a topic's oversized record.
@@ -66,6 +79,7 @@ impl Delivery {
             producers: Producers::new(transactions),
             denied_copies: Mutex::default(),
             oversized: Mutex::default(),
+            tallies: Mutex::default(),
         }
     }
 

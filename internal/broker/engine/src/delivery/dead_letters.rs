@@ -104,8 +104,8 @@ impl Delivery {
         dead: &mut DeadRecords,
     ) -> Result<Vec<PendingRecord>, ReadError> {
         let target = dead.settings.dead_letters.clone().unwrap_or_default();
-        let (copies_records, dropped, dead) =
-            (dead.settings.copies_records, &mut dead.dropped, &mut dead.offsets);
+        let (copies_records, notes, dropped, dead) =
+            (dead.settings.copies_records, &dead.notes, &mut dead.dropped, &mut dead.offsets);
         let timestamp = self.env.clock.wall();
         let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
         let (mut found, mut decoded, mut remark) = (SortedMap::new(), 0..0, String::new());
@@ -123,7 +123,7 @@ impl Delivery {
             || topic.is_some_and(|it| it.settings.compaction.is_some()))
             && let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back())
         {
-            let (source, wanted) = (queue.clone(), dead.clone());
+            let (source, wanted, notes) = (queue.clone(), dead.clone(), notes.clone());
             let build = move |record: &Record<'_>| {
                 let (&offset, &death) = wanted.get_key_value(&record.offset.0)?;
                 let path = letter_topic.as_ref().and_then(|topic| letter::path(record, topic));
@@ -131,7 +131,8 @@ impl Delivery {
                     return Some((offset, None));
                 }
                 let letter = copies::renewed(record, timestamp, |job| {
-                    letter::build(&source, offset, death, if copies_records { job } else { &empty }, "", path)
+                    let job = if copies_records { job } else { &empty };
+                    letter::build(&source, offset, death, notes.get(&offset), job, "", path)
                 });
                 Some((offset, Some(letter)))
             };
@@ -164,8 +165,10 @@ impl Delivery {
             // The offsets that compaction has emptied are delivered with their batch, and run out of deliveries with it.
             let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
             let remark = if *offset >= decoded.start.max(decoded.end) { &*remark } else { "" };
-            let without_copy =
-                || (!is_gap).then(|| letter::build(queue, *offset, *death, &empty, remark, None));
+            let without_copy = || {
+                (!is_gap)
+                    .then(|| letter::build(queue, *offset, *death, notes.get(offset), &empty, remark, None))
+            };
             Some(PendingRecord { due: timestamp, batch: found.remove(offset).unwrap_or_else(without_copy)? })
         });
         Ok(letters.collect())

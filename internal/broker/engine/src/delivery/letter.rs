@@ -5,14 +5,16 @@ use std::str::FromStr;
 use bytes::Bytes;
 use ottla_coordinator::share::Cause;
 use ottla_records::{NewHeader, NewRecord, Record, RecordBatch, TimestampMs};
+use serde_json::{Value, json};
 
 use super::copies;
-use crate::queues::Queue;
+use crate::queues::{FailureNote, Queue};
 
 /// The beginning of the names of the headers that a letter adds.
 const PREFIX: &str = "__dlq.errors.";
 /// How many bytes of a text a [`Letter`] keeps. No name of a topic is longer.
 const SHOWN_BYTES: usize = 256;
+const SHOWN_OUTPUT_BYTES: usize = 2048;
 
 /// Describes a letter in a dead-letter topic.
 #[derive(Debug)]
@@ -28,6 +30,25 @@ pub struct Letter {
     pub has_copy: bool,
     /// The beginning of the value.
     pub preview: Option<String>,
+    /// The parts of the worker's [`FailureNote`].
+    error: Option<String>,
+    output: Option<String>,
+}
+
+/// A letter in a partition, as HTTP and the command line show it.
+pub fn letter_json((partition, letter): &(usize, Letter)) -> Value {
+    json!({
+        "partition": partition,
+        "offset": letter.offset,
+        "time": letter.time.0,
+        "source": { "topic": letter.source_topic, "partition": letter.source_partition, "offset": letter.source_offset },
+        "deliveries": letter.deliveries,
+        "reason": letter.reason,
+        "error": letter.error,
+        "output": letter.output,
+        "has_copy": letter.has_copy,
+        "preview": letter.preview,
+    })
 }
 
 impl Letter {
@@ -44,6 +65,8 @@ impl Letter {
             reason: header(record, "message").map(shown),
             has_copy: has_copy(record),
             preview: record.value.map(shown),
+            error: header(record, "error").map(shown),
+            output: header(record, "output").map(|it| beginning(it, SHOWN_OUTPUT_BYTES)),
         })
     }
 }
@@ -53,6 +76,7 @@ pub(super) fn build(
     queue: &Queue,
     offset: i64,
     (cause, deliveries): (Cause, u16),
+    note: Option<&FailureNote>,
     job: &NewRecord<'_>,
     remark: &str,
     path: Option<String>,
@@ -69,7 +93,9 @@ pub(super) fn build(
         ("delivery.count", deliveries.to_string()),
         ("message", [message, remark].concat()),
     ];
-    let texts = texts.into_iter().chain(path.map(|it| ("path", it)));
+    let FailureNote { error, output, .. } = note.cloned().unwrap_or_default();
+    let optional = [("error", error), ("output", output), ("path", path)];
+    let texts = texts.into_iter().chain(optional.into_iter().filter_map(|(name, text)| Some((name, text?))));
     with_letter_headers(job, &Vec::from_iter(texts.map(|(name, text)| ([PREFIX, name].concat(), text))))
 }
 
@@ -113,5 +139,9 @@ fn number<T: FromStr>(record: &Record<'_>, name: &str) -> Option<T> {
 }
 
 fn shown(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]).into()
+    beginning(bytes, SHOWN_BYTES)
+}
+
+fn beginning(bytes: &[u8], len_max: usize) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(len_max)]).into()
 }

@@ -17,7 +17,8 @@
 //! | `outgoing`, `producers` | appends each batch exactly once; the idempotent producers for that |
 //! | `permissions` | checks the owners of routes |
 //! | `routes` | decides where pending records go, and moves them when their topic appears or changes |
-//! | `resend` | lists a group's dead letters, and sends their jobs again |
+//! | `resend` | lists a group's dead letters, and sends their jobs again or discards them |
+//! | `marks`, `open_letters` | which letters nobody has handled yet, and their number |
 //! | `letter` | the headers of a dead letter |
 //! | `copies` | copies a record for another topic |
 //! | `context` | [`Delivery`]: the parts that all of these use, and the reports of oversized records |
@@ -29,6 +30,8 @@ mod context;
 mod copies;
 mod dead_letters;
 mod letter;
+mod marks;
+mod open_letters;
 mod outgoing;
 mod partitioner;
 mod permissions;
@@ -44,11 +47,13 @@ use ottla_budget::as_own_holder;
 
 pub use self::{
     context::Delivery,
-    letter::Letter,
-    resend::{MARK_PREFIX, Resend, ResendError},
+    letter::{Letter, letter_json},
+    open_letters::{OpenLetters, count_open_letters},
+    resend::{LetterChoice, Resend, ResendError, prepare_letters},
     routes::{Obstacle, Waiting},
     scheduled::{ScheduleCall, ScheduleError},
 };
+pub use crate::internal::MARK_PREFIX;
 use crate::{records::BatchAppender, watch::Watcher};
 
 impl Delivery {

@@ -1,16 +1,16 @@
-//! Lists the dead letters of a group, and sends their jobs again.
+//! Lists the open dead letters of a group, and sends their jobs again or discards them.
 //!
-//! In each partition of the dead-letter topic, a *mark* is the offset up to which the letters were sent. The marks are the committed
-//! offsets of a consumer group without members, so an operator can see and reset them. Only the leader of a partition sends its
-//! letters. It appends the jobs of a step before it moves the mark, so a failure can repeat one step, but loses no job.
+//! Only the leader of a partition handles its letters. It appends the jobs of a step before it moves the [mark](super::marks), so a
+//! failure can repeat one step, but loses no job.
 
 use std::{cmp::Reverse, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_lean::{LeanSort, SortedMap, boxed};
-use ottla_records::{LeaderEpoch, Offset, Record, TimestampMs};
+use ottla_records::{Record, TimestampMs};
 use ottla_security::Operation;
-use ottla_storage::{AppendError, Log, OffsetRow, ReadError, StateStoreError, Ticket};
+use ottla_storage::{AppendError, Log, ReadError, StateStoreError, Ticket};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
 
@@ -18,6 +18,7 @@ use super::{
     context::Delivery,
     copies,
     letter::{self, Letter},
+    marks::Mark,
 };
 use crate::{
     Followed, Reach, Topic, WriteError,
@@ -25,9 +26,6 @@ use crate::{
     read::Isolation,
     records::{BatchAppender, Origin, Page, PageRequest, Unreadable},
 };
-
-/// The consumer group with the marks has this prefix before the id of the share group.
-pub const MARK_PREFIX: &str = "ottla-resend.";
 
 /// How long a list searches among the letters of other groups.
 const LIST_PATIENCE: Duration = Duration::from_secs(1);
@@ -37,6 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const LEADER_PATIENCE: Duration = Duration::from_millis(1500);
 /// The most letters in one step.
 const STEP_LETTERS: usize = 500;
+/// The most letters that a request can name. Each takes two commits.
+const CHOSEN_MAX: usize = 100;
 /// How many offsets at the start of a partition tell its age. The first ones may have no record.
 const FIRST_OFFSETS: i64 = 16;
 
@@ -56,6 +56,10 @@ pub enum ResendError {
     /// The leader of the letter's source does not answer.
     #[error("a letter has no copy of its record")]
     NoLeader { topic: Arc<Topic>, partition: usize },
+    #[error("a request can name at most {CHOSEN_MAX} letters")]
+    TooManyChosen,
+    #[error("too many letters were handled one by one; retry or discard the oldest ones, or all")]
+    TooScattered,
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
     #[error(transparent)]
@@ -71,9 +75,28 @@ pub enum ResendError {
 /// Checks the user's permission for a topic. The error is the message for the user.
 type CheckTopic<'a> = &'a dyn Fn(Operation, &str) -> Result<(), String>;
 
-/// One request to send the dead letters of a group again.
+/// Says which letters a request handles, and how. The default sends all again. Its JSON passes between programs.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct LetterChoice {
+    pub discards: bool,
+    /// The partitions and offsets in the dead-letter topic. `None` stands for all open letters.
+    pub letters: Option<Vec<(usize, i64)>>,
+}
+
+impl LetterChoice {
+    /// The permission that the user needs on the group, and the words for the audit log.
+    pub fn permission_and_change(&self) -> (Operation, &'static str) {
+        match self.discards {
+            true => (Operation::Delete, "discarded dead letters of a group"),
+            false => (Operation::Describe, "sent the dead letters of a group again"),
+        }
+    }
+}
+
+/// One request to send the dead letters of a group again, or to discard them.
 pub struct Resend<'a> {
     pub sent: usize,
+    pub discarded: usize,
     /// The letters whose jobs are gone, are refused by their topic, or belong to a topic that the group does not read.
     pub skipped: usize,
     /// The dead-letter topic.
@@ -81,13 +104,36 @@ pub struct Resend<'a> {
     delivery: &'a Delivery,
     group: &'a str,
     check: CheckTopic<'a>,
+    choice: LetterChoice,
     /// The topics that the group reads, each with the partition that it has begun first. A forged letter must not make the user write
     /// to any other topic.
     sources: SortedMap<Arc<str>, Progress>,
 }
 
+/// Finds the group's dead-letter topic and the topics that it reads. [`Resend::run`] then handles the letters.
+pub async fn prepare_letters<'a>(
+    delivery: &'a Delivery,
+    group: &'a str,
+    check: CheckTopic<'a>,
+    choice: LetterChoice,
+) -> Result<Resend<'a>, ResendError> {
+    if choice.letters.as_ref().is_some_and(|it| it.len() > CHOSEN_MAX) {
+        return Err(ResendError::TooManyChosen);
+    }
+    let name = delivery.env.live_settings.queue_settings(group).dead_letters.ok_or(ResendError::NoTopic)?;
+    check(Operation::Read, &name).map_err(ResendError::Denied)?;
+    let topic = delivery.catalog.topics().named(&name).cloned().ok_or(ResendError::MissingTopic(name))?;
+    let mut progress = delivery.queues.progress(group).await?;
+    if progress.is_empty() && !choice.discards {
+        return Err(ResendError::NoSource);
+    }
+    progress.lean_sort_by_key(|it| it.since.map(Reverse));
+    let sources = progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect();
+    Ok(Resend { sent: 0, discarded: 0, skipped: 0, topic, delivery, group, check, choice, sources })
+}
+
 impl Delivery {
-    /// The first `max` unsent letters in the partitions that this broker leads, each with its partition, and whether there may be more.
+    /// The first `max` open letters in the partitions that this broker leads, each with its partition, and whether there may be more.
     #[boxed]
     pub async fn list_letters(
         &self,
@@ -96,77 +142,52 @@ impl Delivery {
         max: usize,
     ) -> Result<(Vec<(usize, Letter)>, bool), ResendError> {
         let (mut letters, deadline) = (Vec::new(), Instant::now() + LIST_PATIENCE);
-        for (partition, mut offsets) in self.unsent(group, topic).await? {
-            while !offsets.is_empty() {
+        for mut mark in self.marks(group, topic).await? {
+            while !mark.offsets.is_empty() {
                 if letters.len() >= max || Instant::now() > deadline {
                     return Ok((letters, true));
                 }
-                let log = &topic.partitions[partition];
-                let page = match self.read_letters(group, log, &offsets, max - letters.len(), None).await {
+                let page = match self.read_letters(group, topic, &mark, max - letters.len(), None).await {
                     // The error appears when these letters have been sent.
                     Err(_) if !letters.is_empty() => return Ok((letters, true)),
                     page => page?,
                 };
-                letters.extend(page.items.into_iter().map(|(letter, _)| (partition, letter)));
-                offsets.start = page.next.0;
+                letters.extend(page.items.into_iter().map(|(letter, _)| (mark.partition, letter)));
+                mark.advance(page.next.0);
             }
         }
         Ok((letters, false))
     }
 
-    /// Finds the group's dead-letter topic and the topics that it reads. [`Resend::run`] then sends the letters.
+    /// The same as [`prepare_letters`] with the default choice.
     pub async fn prepare_resend<'a>(
         &'a self,
         group: &'a str,
         check: CheckTopic<'a>,
     ) -> Result<Resend<'a>, ResendError> {
-        let name = self.env.live_settings.queue_settings(group).dead_letters.ok_or(ResendError::NoTopic)?;
-        check(Operation::Read, &name).map_err(ResendError::Denied)?;
-        let topic = self.catalog.topics().named(&name).cloned().ok_or(ResendError::MissingTopic(name))?;
-        let mut progress = self.queues.progress(group).await?;
-        if progress.is_empty() {
-            return Err(ResendError::NoSource);
-        }
-        progress.lean_sort_by_key(|it| it.since.map(Reverse));
-        let sources = progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect();
-        Ok(Resend { sent: 0, skipped: 0, topic, delivery: self, group, check, sources })
+        prepare_letters(self, group, check, LetterChoice::default()).await
     }
 
-    /// The partitions that this broker leads, each with its offsets after the mark.
-    async fn unsent(&self, group: &str, topic: &Topic) -> Result<Vec<(usize, Range<i64>)>, StateStoreError> {
-        let is_led = |partition: &usize| self.env.ownership.leads(&topic.partitions[*partition]);
-        let led = Vec::from_iter((0..topic.partitions.len()).filter(is_led));
-        let keys = led.iter().map(|partition| topic.offset_key(*partition as i32)).collect();
-        let marks = self.env.storage.groups().read_offsets(&[MARK_PREFIX, group].concat(), keys).await?;
-        let offsets = |partition: usize| {
-            let bounds = topic.partitions[partition].bounds();
-            let mark = marks.binary_search_by_key(&(partition as i32), |it| it.key.partition.0);
-            let start = mark.map_or(bounds.log_start, |at| marks[at].offset.max(bounds.log_start));
-            (bounds.high_watermark.0 >= 0).then_some((partition, start.0..bounds.last_stable.0))
-        };
-        Ok(led.into_iter().filter(is_led).filter_map(offsets).collect())
-    }
-
-    /// Reads one step of letters. With `copy_time`, it also returns their copies, with that timestamp. It fails if the first record
-    /// is unreadable.
+    /// Reads one step of open letters. With `copy_time`, it also returns their copies, with that timestamp. It fails if the first
+    /// record is unreadable.
     async fn read_letters(
         &self,
         group: &str,
-        log: &Arc<dyn Log>,
-        offsets: &Range<i64>,
+        topic: &Topic,
+        mark: &Mark,
         items_max: usize,
         copy_time: Option<TimestampMs>,
     ) -> Result<Page<(Letter, Option<Bytes>)>, ResendError> {
-        let group = group.to_owned();
+        let (group, open) = (group.to_owned(), mark.clone());
         let parse = move |record: &Record<'_>| {
-            let letter = Letter::parse(record, &group)?;
+            let letter = Letter::parse(record, &group).filter(|it| open.is_open(it.offset))?;
             let copy = copy_time.filter(|_| letter.has_copy).map(|time| letter::copied_job(record, time));
             Some((letter, copy))
         };
-        let request = PageRequest { items_max, ..copies::step(offsets.clone(), Isolation::Committed) };
-        let page = self.reader.read(log, request, parse).await?;
+        let request = PageRequest { items_max, ..copies::step(mark.offsets.clone(), Isolation::Committed) };
+        let page = self.reader.read(&topic.partitions[mark.partition], request, parse).await?;
         match page.unreadable {
-            Some(unreadable) if page.next.0 == offsets.start => Err(unreadable.into()),
+            Some(unreadable) if page.next.0 == mark.offsets.start => Err(unreadable.into()),
             _ => Ok(page),
         }
     }
@@ -221,51 +242,102 @@ impl Delivery {
 }
 
 impl Resend<'_> {
-    /// Sends the letters that exist now. Returns whether some are left for another request.
+    /// Handles the chosen letters that exist now. Returns whether some are left for another request.
     #[boxed(?Send)]
     pub async fn run(&mut self, appender: &BatchAppender) -> Result<bool, ResendError> {
         let delivery = self.delivery;
         let _turn = timeout(2 * PATIENCE, delivery.resending.lock()).await.map_err(|_| ResendError::Busy)?;
         let deadline = Instant::now() + PATIENCE;
-        for (partition, mut offsets) in delivery.unsent(self.group, &self.topic).await? {
-            if !offsets.is_empty() {
+        for mut mark in delivery.marks(self.group, &self.topic).await? {
+            if !mark.offsets.is_empty() {
                 // If no mark can be stored, each attempt would send the same records.
-                self.set_mark(partition, offsets.start).await?;
+                self.store(&mark).await?;
             }
-            while !offsets.is_empty() {
+            if let Some(chosen) = self.choice.letters.clone() {
+                let partition = mark.partition;
+                for (_, offset) in chosen.into_iter().filter(|it| it.0 == partition) {
+                    self.handle_one(appender, &mut mark, offset).await?;
+                }
+                continue;
+            }
+            while !mark.offsets.is_empty() {
                 if Instant::now() > deadline {
                     return Ok(true);
                 }
-                let (log, now) = (&self.topic.partitions[partition], delivery.env.clock.wall());
-                let page = delivery.read_letters(self.group, log, &offsets, STEP_LETTERS, Some(now)).await?;
-                for source in page.items.iter().filter_map(|(letter, _)| self.source_of(letter)) {
-                    (self.check)(Operation::Write, &source.topic.name).map_err(ResendError::Denied)?;
-                }
-                offsets.start = self.step(appender, partition, page, deadline).await?;
+                let (end, failure) = self.step(appender, &mark, deadline).await?;
+                mark.advance(end);
+                self.store(&mark).await?;
+                failure.map_or(Ok(()), Err)?;
             }
         }
         Ok(false)
     }
 
-    /// Sends letters until one fails or the deadline has passed, and moves the mark behind the sent ones. Returns the mark.
+    /// The number of letters that are no longer open.
+    pub fn handled(&self) -> usize {
+        self.sent + self.discarded + self.skipped
+    }
+
+    /// Does nothing if no open letter of the group has this offset.
+    async fn handle_one(
+        &mut self,
+        appender: &BatchAppender,
+        mark: &mut Mark,
+        offset: i64,
+    ) -> Result<(), ResendError> {
+        if !mark.is_open(offset) {
+            return Ok(());
+        }
+        let (mut after, handled_before) = (mark.clone(), self.handled());
+        after.add(offset);
+        if !after.fits() {
+            return Err(ResendError::TooScattered);
+        }
+        let alone = Mark { offsets: offset..offset + 1, handled: Vec::new(), ..*mark };
+        let (_, failure) = self.step(appender, &alone, Instant::now()).await?;
+        if self.handled() > handled_before {
+            *mark = after;
+            self.store(mark).await?;
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Handles the first open letters, until one fails or the deadline has passed. Returns the offset behind the handled ones, and
+    /// the failure.
     async fn step(
         &mut self,
         appender: &BatchAppender,
-        partition: usize,
-        page: Page<(Letter, Option<Bytes>)>,
+        mark: &Mark,
         deadline: Instant,
-    ) -> Result<i64, ResendError> {
-        let (mut tickets, mut followed, mut mark, mut failure) =
+    ) -> Result<(i64, Option<ResendError>), ResendError> {
+        let copy_time = (!self.choice.discards).then(|| self.delivery.env.clock.wall());
+        let page =
+            match self.delivery.read_letters(self.group, &self.topic, mark, STEP_LETTERS, copy_time).await {
+                // Nothing else gets past a letter that the broker cannot read.
+                Err(ResendError::Unreadable(it)) if self.choice.discards => {
+                    self.discarded += 1;
+                    return Ok((it.offsets.end.0, None));
+                }
+                page => page?,
+            };
+        if self.choice.discards {
+            self.discarded += page.items.len();
+            return Ok((page.next.0, None));
+        }
+        for source in page.items.iter().filter_map(|(letter, _)| self.source_of(letter)) {
+            (self.check)(Operation::Write, &source.topic.name).map_err(ResendError::Denied)?;
+        }
+        let (mut tickets, mut followed, mut end, mut failure) =
             (Vec::new(), Followed::default(), page.next.0, None);
         for (letter, copy) in page.items {
             if !tickets.is_empty() && Instant::now() > deadline {
-                mark = letter.offset;
+                end = letter.offset;
                 break;
             }
             match self.send(appender, &letter, copy, &mut followed).await {
                 Ok(ticket) => tickets.push(ticket),
                 Err(error) => {
-                    (mark, failure) = (letter.offset, Some(error));
+                    (end, failure) = (letter.offset, Some(error));
                     break;
                 }
             }
@@ -276,8 +348,7 @@ impl Resend<'_> {
                 None => self.skipped += 1,
             }
         }
-        self.set_mark(partition, mark).await?;
-        failure.map_or(Ok(mark), Err)
+        Ok((end, failure))
     }
 
     /// Begins to append the job of a letter. `None` if the letter is skipped.
@@ -313,18 +384,7 @@ impl Resend<'_> {
             .filter(|it| !it.topic.is_view() && !it.topic.is_internal)
     }
 
-    async fn set_mark(&self, partition: usize, offset: i64) -> Result<(), StateStoreError> {
-        let env = &self.delivery.env;
-        let row = OffsetRow {
-            key: self.topic.offset_key(partition as i32),
-            topic_name: (*self.topic.name).into(),
-            offset: Offset(offset),
-            leader_epoch: LeaderEpoch::NONE,
-            metadata: String::new(),
-            committed_at: env.clock.wall(),
-            // The topic may keep its letters for longer than groups keep their offsets.
-            expires_at: Some(TimestampMs(i64::MAX)),
-        };
-        env.storage.groups().commit_offsets(&[MARK_PREFIX, self.group].concat(), vec![row]).await
+    async fn store(&self, mark: &Mark) -> Result<(), StateStoreError> {
+        self.delivery.store_mark(self.group, &self.topic, mark).await
     }
 }

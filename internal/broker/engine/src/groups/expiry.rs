@@ -14,6 +14,7 @@ use ottla_records::TopicId;
 use ottla_storage::{Expirable, Expiry, GroupKind, StateStoreError};
 
 use super::{error::GroupError, group::EMPTY, handle::Groups, parts::GroupParts};
+use crate::internal::MARK_PREFIX;
 
 /// How many groups one call to the store returns.
 const PAGE: usize = 200;
@@ -78,6 +79,10 @@ async fn expire_of_unsubscribed(groups: &Groups, expiry: Expiry) -> Result<(), G
 /// Deletes the expired offsets of a group. Offsets of unsubscribed topics expire only in groups with members, and all
 /// others only in groups without members.
 async fn expire(groups: &Groups, group: &str, which: Expirable, expiry: Expiry) -> Result<(), GroupError> {
+    // A dead-letter topic keeps its letters for ever. Without the marks, their jobs would be sent again.
+    if group.starts_with(MARK_PREFIX) {
+        return Ok(());
+    }
     loop {
         let which = which.clone();
         let begun = groups.run(group, move |group, step| {

@@ -139,6 +139,8 @@ impl Queue {
             if !has_lease {
                 it.awaits_lease = true;
                 return Ok(None);
+            } else if it.settings.is_paused {
+                return Ok(None);
             }
             let isolation = it.settings.isolation;
             let offsets =

@@ -8,6 +8,7 @@
 //! | `pace` | how many jobs a fetch may take |
 //! | `cut` | removes the records that a fetch has not acquired from its batches |
 //! | `jobs` | acquires decoded records |
+//! | `notes` | why attempts have failed, for dead letters |
 //! | `pages` | moves parts of large windows to the store and back |
 //! | `start` | where a group begins |
 //! | `rewind` | moves rows back after a log was cut |
@@ -27,6 +28,7 @@ mod cut;
 mod empty_offsets;
 mod fetch;
 mod jobs;
+mod notes;
 mod outcomes;
 mod pace;
 mod pages;
@@ -48,10 +50,11 @@ pub use self::{
     cut::Cut,
     fetch::{QueueRequest, Taken, prepare_fetches},
     jobs::Job,
+    notes::{FailureNote, explain_failure},
     outcomes::{named_outcomes, sum_outcomes},
     pace::{Allowance, Pace},
     progress::Progress,
     queue::Queue,
-    table::Queues,
+    table::{Queues, has_begun_jobs},
 };
 pub use crate::share_rows::start_at;

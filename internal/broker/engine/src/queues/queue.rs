@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 
 use super::{
     context::{QueueContext, QueueError},
+    notes::{FailureNote, Notes},
     outcomes::ReportedLosses,
     pressure::Pressure,
     remaining_offsets::RemainingOffsets,
@@ -32,7 +33,7 @@ use super::{
 use crate::{settings::QueueSettings, share_rows};
 
 /// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
-const QUEUE_BYTES: usize = 832 + FIRST_RUNS_BYTES;
+const QUEUE_BYTES: usize = 864 + FIRST_RUNS_BYTES;
 const FIRST_RUNS_BYTES: usize = 192;
 const GROWTH_BYTES: usize = 512;
 /// How long a queue must be unchanged before it rests, unless others lack memory.
@@ -68,6 +69,7 @@ pub(super) struct Loaded {
     versions: RangeInclusive<i64>,
     pub(super) origin: share_rows::Origin,
     losses: ReportedLosses,
+    pub(super) notes: Notes,
     pub(super) written: Written,
     written_at: Duration,
     memory: Reservation,
@@ -77,6 +79,7 @@ pub(super) struct Loaded {
 pub(crate) struct DeadRecords {
     /// Each with its cause and its number of deliveries.
     pub(crate) offsets: SortedMap<i64, (Cause, u16)>,
+    pub(crate) notes: SortedMap<i64, FailureNote>,
     pub(crate) settings: QueueSettings,
     /// How many of them get no letter although the group has a topic for letters.
     pub(crate) dropped: usize,
@@ -224,14 +227,17 @@ impl Queue {
 
     pub(crate) fn dead_records(&self) -> Option<DeadRecords> {
         let found = self.with(|it| {
-            let mut offsets = SortedMap::new();
+            let (mut offsets, mut notes) = (SortedMap::new(), SortedMap::new());
             for (range, run) in it.window.runs() {
-                if let State::Dead(cause) = run.state {
-                    let first = range.take(PENDING_RECORDS_MAX - offsets.len());
-                    offsets.extend(first.map(|offset| (offset, (cause, run.deliveries))));
+                let State::Dead(cause) = run.state else { continue };
+                let was_silent = run.is_unanswered && it.settings.is_work_queue;
+                for offset in range.take(PENDING_RECORDS_MAX - offsets.len()) {
+                    offsets.insert(offset, (cause, run.deliveries));
+                    let note = it.notes.get(offset).or_else(|| was_silent.then(FailureNote::of_silence));
+                    notes.extend(note.map(|it| (offset, it)));
                 }
             }
-            DeadRecords { offsets, settings: it.settings.clone(), dropped: 0, claim: it.claim() }
+            DeadRecords { offsets, notes, settings: it.settings.clone(), dropped: 0, claim: it.claim() }
         });
         found.ok().filter(|it| !it.offsets.is_empty())
     }
@@ -249,6 +255,18 @@ impl Queue {
             })
         });
         written.ok().flatten()
+    }
+
+    /// Finishes all jobs that no worker holds, and returns the number of their offsets when that is durable.
+    pub(crate) async fn purge(&self) -> Result<u64, QueueError> {
+        self.refresh().await?;
+        let bounds = self.log.bounds();
+        let (purged, written) = self.with(|it| {
+            it.window.delete_before(bounds.log_start.0);
+            (it.window.purge(it.settings.isolation.end(bounds).0), self.store(it, None))
+        })?;
+        written.await?;
+        Ok(purged)
     }
 
     /// Whether records in back-off keep new ones from the members.
@@ -349,6 +367,7 @@ impl Queue {
         let Some(it) = state.as_mut() else {
             return Err(if leader_epoch.is_some() { QueueError::Outdated } else { ReadError::Moved.into() });
         };
+        let was_paused = it.settings.is_paused;
         if it.settings_version != self.context.env.live_settings.settings_version() {
             (it.settings_version, it.settings) = (
                 self.context.env.live_settings.settings_version(),
@@ -358,7 +377,9 @@ impl Queue {
         let before = it.window.next_available(&it.settings.rules);
         self.context.pressure().limit(&mut it.settings);
         let done = work(it);
-        if it.window.next_available(&it.settings.rules).is_some_and(|next| before.is_none_or(|it| next < it))
+        let after = it.window.next_available(&it.settings.rules);
+        if after.is_some_and(|next| before.is_none_or(|it| next < it))
+            || (was_paused && !it.settings.is_paused)
         {
             self.wake();
         }
@@ -378,6 +399,7 @@ impl Queue {
     /// Starts to store the row, together with another change.
     pub(super) fn store(&self, it: &mut Loaded, other: Option<QueueChange>) -> Written {
         let (version, bounds) = (it.versions.end() + 1, self.log.bounds());
+        it.notes.follow(&mut it.window, self.context.env.clock.monotonic());
         it.origin.is_old_format = it.origin.is_old_format && !self.context.env.ownership.are_all_upgraded();
         if it.origin.pages_id != 0 && !it.window.has_pages() {
             it.origin.pages_id = 0;
@@ -444,6 +466,7 @@ impl Queue {
         let (versions, memory) = (version..=version, self.context.reserve(0)?);
         let loaded = Loaded {
             losses: ReportedLosses::of(&window),
+            notes: Notes::default(),
             window,
             settings,
             is_dirty,

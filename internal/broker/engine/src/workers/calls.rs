@@ -8,7 +8,10 @@ use ottla_storage::ReadError;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{Catalog, Topic, queues::QueueError};
+use crate::{
+    Catalog, Topic,
+    queues::{FailureNote, QueueError},
+};
 
 /// How long a leader may keep [`Action::Await`] open.
 pub(super) const AWAIT_MAX: Duration = Duration::from_secs(5);
@@ -72,6 +75,9 @@ pub struct Job {
 pub struct LeaderCall {
     pub(super) source: Source,
     pub(super) action: Action,
+    /// For [`Action::Settle`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) note: Option<FailureNote>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -98,6 +104,10 @@ impl Verdict {
 }
 
 impl Source {
+    pub(super) fn call(&self, action: Action) -> LeaderCall {
+        LeaderCall { source: self.clone(), action, note: None }
+    }
+
     pub(super) fn topic(&self, catalog: &Catalog) -> Result<Arc<Topic>, WorkError> {
         let found = catalog.topics().with_id(TopicId(self.topic_id.to_be_bytes())).cloned();
         found.ok_or_else(|| QueueError::Read(ReadError::Deleted).into())

@@ -27,7 +27,7 @@ use super::{
     leader::{Leader, Render},
     receipt::Receipt,
 };
-use crate::{Catalog, Env, Topic, Watcher, queues::Queues};
+use crate::{Catalog, Env, Topic, Watcher, queues::FailureNote, queues::Queues};
 
 /// The most workers that one call takes jobs for.
 const WORKERS_PER_TAKE: usize = 64;
@@ -135,14 +135,20 @@ impl Workers {
     }
 
     /// Returns when the verdict is durable.
-    pub async fn settle(self: &Rc<Self>, receipt: &Receipt, verdict: Verdict) -> Result<(), WorkError> {
+    pub async fn settle(
+        self: &Rc<Self>,
+        receipt: &Receipt,
+        verdict: Verdict,
+        note: Option<FailureNote>,
+    ) -> Result<(), WorkError> {
         if verdict.chosen_time() > Some(CHOSEN_TIME_MAX) {
             let most = CHOSEN_TIME_MAX.as_millis();
             return Err(WorkError::Invalid(format!("a delay or a lock may last at most {most} ms")));
         }
         let log = self.topic_of(receipt)?.partition(receipt.lock.partition).ok_or(WorkError::Stale)?.id();
         let leader = self.leader.env.ownership.view().leader(Shard::of_log(log)).node;
-        self.call(leader, &receipt.source, Action::Settle(receipt.lock, verdict)).await.map(drop)
+        let action = Action::Settle(receipt.lock, verdict);
+        self.call(leader, LeaderCall { note, ..receipt.source.call(action) }).await.map(drop)
     }
 
     /// Answers the call of another broker, which has checked the permissions.
@@ -230,7 +236,7 @@ impl Workers {
         // A take for nobody shows at once that a failure has ended.
         let has_failed = matches!(list.leaders.borrow().get(&leader), Some(Some(_)));
         let action = if has_failed { Action::Take(Vec::new()) } else { Action::Await };
-        Ok(self.call(leader, source, action).await?.may_have_jobs)
+        Ok(self.call(leader, source.call(action)).await?.may_have_jobs)
     }
 
     /// Takes jobs for the first workers. Returns whether the leader may have more.
@@ -290,7 +296,8 @@ impl Workers {
             // Calls have their own memory, and a silent broker must not block that of responses.
             memory.shrink(0);
         }
-        let LeaderAnswer { jobs, may_have_jobs } = self.call(leader, source, Action::Take(wanted)).await?;
+        let LeaderAnswer { jobs, may_have_jobs } =
+            self.call(leader, source.call(Action::Take(wanted))).await?;
         let bytes: usize = jobs.iter().flatten().map(|it| it.text.len()).sum();
         memory.shrink(bytes);
         // A job may be larger than the spare memory. It then takes all of that, so no take begins until the job is sent.
@@ -318,14 +325,8 @@ impl Workers {
         Err(WorkError::Unavailable(format!("the broker is short of memory; try again, or {RAISE_BUDGET}")))
     }
 
-    async fn call(
-        self: &Rc<Self>,
-        leader: LeaderId,
-        source: &Source,
-        action: Action,
-    ) -> Result<LeaderAnswer, WorkError> {
+    async fn call(self: &Rc<Self>, leader: LeaderId, call: LeaderCall) -> Result<LeaderAnswer, WorkError> {
         self.start_timer();
-        let call = LeaderCall { source: source.clone(), action };
         match leader {
             Some(node) if node == self.leader.env.settings().node_id => self.leader.answer(call, false).await,
             Some(node) => (self.ask_peer)(node, call, PATIENCE).await,
@@ -369,7 +370,7 @@ impl Drop for Received {
         spawn_local(async move {
             for receipt in receipts {
                 // After a failure, the lock ends by itself.
-                let _ = workers.settle(&receipt, Verdict::Undelivered).await;
+                let _ = workers.settle(&receipt, Verdict::Undelivered, None).await;
             }
         });
     }

@@ -24,7 +24,7 @@ use super::calls::{
 };
 use crate::{
     Catalog, Env, Topic, Watcher,
-    queues::{Queue, QueueError, QueueRequest, Queues},
+    queues::{FailureNote, Queue, QueueError, QueueRequest, Queues, explain_failure},
 };
 
 /// How often the leader looks for new partitions, and for rows that were reset. A group without members allows a reset at any time.
@@ -94,14 +94,14 @@ impl Leader {
         call: LeaderCall,
         is_for_peer: bool,
     ) -> Result<LeaderAnswer, WorkError> {
-        let LeaderCall { source, action } = call;
+        let LeaderCall { source, action, note } = call;
         let topic = source.topic(&self.catalog)?;
         let open = self.open_source(&source, &topic)?;
         match action {
             Action::Await => self.await_jobs(&source, &open).await,
             Action::Take(wanted) => self.take(&open, &topic, wanted, is_for_peer).await,
             Action::Settle(lock, verdict) => {
-                self.settle(&open, &topic, lock, verdict).await.map(|()| LeaderAnswer::default())
+                self.settle(&open, &topic, lock, verdict, note).await.map(|()| LeaderAnswer::default())
             }
         }
     }
@@ -287,7 +287,8 @@ impl Leader {
                     queue.log().traffic().bytes_out.add(job.record.len() as u64);
                     if is_for_peer && let Err(error) = self.check_passable(queue, job.offset, &job.record) {
                         // The delivery counts, or the job would block all later ones.
-                        let _ = self.settle(open, topic, lock, Verdict::Release(None)).await;
+                        let note = FailureNote { error: Some(error.to_string()), ..FailureNote::default() };
+                        let _ = self.settle(open, topic, lock, Verdict::Release(None), Some(note)).await;
                         failure = Some(error);
                     } else {
                         jobs.push(Job { lock, deliveries: job.deliveries, text: job.record });
@@ -326,6 +327,7 @@ impl Leader {
         topic: &Topic,
         lock: JobLock,
         verdict: Verdict,
+        note: Option<FailureNote>,
     ) -> Result<(), WorkError> {
         if !self.env.ownership.leads(topic.partition(lock.partition).ok_or(WorkError::Stale)?) {
             return Err(QueueError::Read(ReadError::Moved).into());
@@ -348,6 +350,9 @@ impl Leader {
             }
             Verdict::Undelivered => None,
         };
+        if let Some(note) = note {
+            explain_failure(&queue, holder, lock.offset, note);
+        }
         if let Some(outcome) = outcome {
             let durable = queue.answer(holder, &[Acknowledgement { offsets, outcome }], time).await?;
             durable.await.map_err(|error| self.reported(error.into()))?;

@@ -548,6 +548,18 @@ pub static BROKER: &[Setting] = &[
         "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
          existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
     ),
+    broker("alert.format", Kind::String, "auto").valid(Valid::OneOf(&["auto", "json", "slack", "discord", "ntfy"])).doc(
+        "The format of [alerts](../run/alerts.md). `auto` knows the hosts of Slack, Discord and ntfy.sh, and sends JSON to others.",
+    ),
+    broker("alert.group.stuck.ms", Kind::Long, "300000").valid(Valid::AtLeast(1000))
+        .doc("How long a group may commit nothing after its lag has begun to grow, before it counts as stuck."),
+    Setting::new("alert.heartbeat.url", Kind::Password, None)
+        .doc("A URL that the broker [calls every minute](../run/alerts.md#notice-a-dead-server) while it serves."),
+    broker("alert.ignore", Kind::List, "")
+        .doc("The [conditions](conditions.md) that cause no alert, each as `CODE` or `CODE:SUBJECT`."),
+    Setting::new("alert.name", Kind::String, None).doc("The name of this server or cluster in alerts. The default is the host's name."),
+    Setting::new("alert.url", Kind::Password, None)
+        .doc("The URL to which the broker posts an [alert](../run/alerts.md) when a condition begins or ends."),
     broker("bucket.history.ms", Kind::Long, "86400000").valid(Valid::AtLeast(0))
         .doc("How far a restore can [go back](../run/backup.md#go-back-in-time). The bucket keeps deleted records for this long, plus up to a day."),
     broker("bucket.instance.role", Kind::Boolean, "false")

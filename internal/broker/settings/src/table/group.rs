@@ -50,9 +50,11 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::Start)
         .doc("Where a share group starts in a topic that it has not read before."),
     group("share.delivery.count.limit", Kind::Int, "5")
-        .valid(Valid::AtLeast(2))
+        .valid(Valid::AtLeast(1))
         .broker(&["group.share.delivery.count.limit"])
-        .doc("The `group.share.delivery.count.limit` of this share group."),
+        .doc("The `group.share.delivery.count.limit` of this share group. A work queue can also have 1."),
+    group("share.delivery.paused", Kind::Boolean, "false")
+        .doc("Whether the group's workers get no jobs. `ottla queue pause` sets it."),
     group("share.heartbeat.interval.ms", Kind::Int, "5000")
         .valid(Valid::AtLeast(1))
         .broker(&["group.share.heartbeat.interval.ms"])

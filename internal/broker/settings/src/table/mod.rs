@@ -253,6 +253,12 @@ mod tests {
         let own = [
             "admin.password",
             "ssl.key.location",
+            "alert.format",
+            "alert.group.stuck.ms",
+            "alert.heartbeat.url",
+            "alert.ignore",
+            "alert.name",
+            "alert.url",
             "bucket.history.ms",
             "bucket.instance.role",
             "bucket.interval.ms",

@@ -1,4 +1,4 @@
-// The dead letters of a share group, and the dialog that sends them again.
+// The dead letters of a share group, and the dialogs that send them again or discard them.
 
 import { call, path } from "../lib/api.js";
 import { count, dateTime, plural } from "../lib/format.js";
@@ -7,6 +7,7 @@ import { refresh, usePoll } from "../lib/poll.js";
 import { html, useState } from "../lib/preact.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { command, loaded } from "../widgets/page.js";
+import { confirming, rowButton, withActions } from "../widgets/section.js";
 import { Table } from "../widgets/table.js";
 import { topicLink } from "./topics.js";
 
@@ -14,40 +15,69 @@ import { topicLink } from "./topics.js";
 const POLL_MS = 5000;
 const PREFIX = "errors.deadletterqueue";
 
-/** @param {{group: string}} props */
-export function DeadLetters({ group }) {
+/** @param {{group: string, title?: string}} props */
+export function DeadLetters({ group, title = "Dead letters" }) {
   const url = path`groups/${group}/dead-letters`;
   /** @type {import("../lib/poll.js").Polled<DeadLetterList>} */
   const polled = usePoll(url, POLL_MS);
   const dialog = useDialog();
-  const may = useMay("TOPIC");
-  const [result, setResult] = useState(/** @type {Resent | null} */ (null));
-  async function send() {
+  const maySend = useMay("TOPIC")("WRITE");
+  const mayDiscard = useMay("GROUP", group)("DELETE");
+  const [result, setResult] = useState(/** @type {Resent | Discarded | null} */ (null));
+  /**
+   * @param {"resend" | "discard"} action
+   * @param {DeadLetter} [letter] Without one, the action is for all letters.
+   */
+  const handling = (action, letter) => async () => {
     setResult(null);
-    setResult(await call("POST", `${url}/resend`, {}).finally(refresh));
-  }
-  const confirmation = html`
-    <${DialogForm} submit="Send" danger action=${send}>
-      <p>The broker appends the message of each dead letter to its topic and partition again, as a new message.</p>
-      <p><b>All other groups that read those topics get the messages again too.</b></p>
-      <p>Each letter is sent once, and stays in the dead-letter topic.</p>
-    <//>`;
+    const body = letter ? { letters: [{ partition: letter.partition, offset: letter.offset }] } : { all: true };
+    setResult(await call("POST", `${url}/${action}`, body).finally(refresh));
+  };
+  /** @param {DeadLetter} [letter] */
+  const sending = (letter) => () =>
+    dialog.open(
+      letter ? "Send this dead letter again?" : "Send all dead letters again?",
+      html`
+        <${DialogForm} submit="Send" danger action=${handling("resend", letter)}>
+          <p>The broker appends the message of each dead letter to its topic and partition again, as a new message.</p>
+          <p><b>All other groups that read those topics get the messages again too.</b></p>
+          <p>Each letter is sent once, and stays in the dead-letter topic.</p>
+        <//>`,
+    );
+  /** @param {DeadLetter} [letter] */
+  const discarding = (letter) =>
+    confirming(dialog, {
+      title: letter ? "Discard this dead letter?" : "Discard all dead letters?",
+      text: "A discarded letter leaves this list, and its job does not run again. It stays in the dead-letter topic.",
+      submit: "Discard",
+      action: handling("discard", letter),
+    });
+  /** @param {DeadLetter} it */
+  const buttons = (it) => html`
+    ${maySend && rowButton("Retry", `letter ${it.partition}:${it.offset}`, sending(it))}
+    ${mayDiscard && rowButton("Discard", `letter ${it.partition}:${it.offset}`, discarding(it))}`;
   /** @param {DeadLetterList} list */
   function view({ topic, waiting, items, more, other_partitions }) {
     if (topic === null) return noTopic;
-    const ask = () => dialog.open("Send all dead letters again?", confirmation);
+    const isEmpty = !items.length && !more;
+    const columns = maySend || mayDiscard ? withActions(layout(topic), buttons) : layout(topic);
     return html`
       ${waiting?.obstacle && heldNotice(waiting)}
       ${other_partitions > 0 && otherPartitions(other_partitions)}
       <div class="row">
-        <p class="muted">${more ? "The first letters" : "The letters"} in ${topicLink(topic)} that were not sent again.</p>
-        ${may("WRITE") && html`<button class="push" disabled=${!items.length && !more} onClick=${ask}>Send again</button>`}
+        <p class="muted">
+          ${more ? "The first letters" : "The letters"} in ${topicLink(topic)} that nobody has sent again or discarded.
+        </p>
+        <div class="row push">
+          ${maySend && html`<button disabled=${isEmpty} onClick=${sending()}>Send again</button>`}
+          ${mayDiscard && html`<button disabled=${isEmpty} onClick=${discarding()}>Discard all</button>`}
+        </div>
       </div>
-      ${items.length ? html`<${Table} layout=${layout(topic)} rows=${items} />` : none(more)}`;
+      ${items.length ? html`<${Table} layout=${columns} rows=${items} />` : none(more)}`;
   }
   return html`
-    <h2>Dead letters</h2>
-    ${result && resultNotice(result)}
+    <h2>${title}</h2>
+    ${result && ("discarded" in result ? discardNotice(result) : resultNotice(result))}
     ${loaded(polled, view)}
     ${dialog.view}`;
 }
@@ -78,6 +108,18 @@ const resultNotice = ({ sent, skipped, more }) => html`
     ${more && " More letters are left."}
   </p>`;
 
+/** @param {Discarded} it */
+const discardNotice = ({ discarded, more }) => html`
+  <p class="notice ${more ? "warning" : "good"}" role="status">
+    ${`The broker has discarded ${plural(discarded, "letter")}.`}
+    ${more && " More letters are left."}
+  </p>`;
+
+/** @param {DeadLetter} it */
+const reason = (it) => html`
+  ${it.error ?? it.reason ?? "–"}
+  ${it.output && html`<details><summary>Error output</summary><pre>${it.output}</pre></details>`}`;
+
 /**
  * @param {string} topic
  * @returns {import("../widgets/table.js").Layout<DeadLetter>}
@@ -93,7 +135,7 @@ const layout = (topic) => ({
       cell: ({ source }) => messageLink(source, `${source.topic}-${source.partition}, offset ${source.offset}`),
     },
     { title: "Deliveries", kind: "number", cell: (it) => count(it.deliveries) },
-    { title: "Reason", kind: "name", cell: (it) => it.reason ?? "–" },
+    { title: "Reason", kind: "name", cell: reason },
     { title: "Value", kind: "name", cell: (it) => (it.has_copy ? (it.preview ?? "–") : html`<em>not copied</em>`) },
   ],
 });

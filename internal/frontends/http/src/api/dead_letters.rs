@@ -1,12 +1,12 @@
-//! The dead letters of a share group: lists them, and sends them again. Each leader of the dead-letter topic does its part, with
-//! [`ottla_engine::delivery`].
+//! The dead letters of a share group: lists them, and sends them again or discards them. Each leader of the dead-letter topic does
+//! its part, with [`ottla_engine::delivery`].
 
 use std::slice;
 
 use hyper::StatusCode;
 use ottla_engine::{
     Broker, WriteError,
-    delivery::{Letter, ResendError},
+    delivery::{LetterChoice, ResendError, letter_json, prepare_letters},
     rules::{Operation, ResourceKind},
 };
 use ottla_lean::LeanSort;
@@ -46,7 +46,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     let mut covered = partitions::led(broker, &topic).len();
     let listed = broker.delivery().list_letters(group, &topic, LISTED_MAX).await;
     let (letters, mut has_more) = listed.map_err(|error| to_error(broker, error))?;
-    let mut items = Vec::from_iter(letters.iter().map(to_json));
+    let mut items = Vec::from_iter(letters.iter().map(letter_json));
     if request.is_part() {
         return Reply::of(&(covered, items, has_more));
     }
@@ -62,17 +62,30 @@ pub(crate) async fn list(request: Request) -> Answer {
     Ok(others.missing.reply(answer))
 }
 
-pub(crate) async fn resend(request: Request) -> Answer {
+pub(crate) fn resend(request: Request) -> impl Future<Output = Answer> {
+    handle(request, false)
+}
+
+pub(crate) fn discard(request: Request) -> impl Future<Output = Answer> {
+    handle(request, true)
+}
+
+async fn handle(request: Request, discards: bool) -> Answer {
     complete(Box::pin(async move {
         let (services, broker, group) = (&request.services, request.broker(), &request.names[0]);
-        request.check(Operation::Describe, ResourceKind::Group, group)?;
-        if !request.body.is_empty() {
-            parse_json::<NoOptions>(&request.body)?;
+        let mut choice = LetterChoice { discards, letters: None };
+        let (operation, change) = choice.permission_and_change();
+        request.check(operation, ResourceKind::Group, group)?;
+        let Chosen { letters, all } =
+            if request.body.is_empty() { Chosen::default() } else { parse_json(&request.body)? };
+        choice.letters = letters.map(|all| all.into_iter().map(|it| (it.partition, it.offset)).collect());
+        if all == choice.letters.is_some() && (all || discards) {
+            return Err(Error::invalid("give either letters, or all: true"));
         }
         let check = |operation, name: &str| {
             request.check(operation, ResourceKind::Topic, name).map_err(|it| it.message)
         };
-        let prepared = broker.delivery().prepare_resend(group, &check).await;
+        let prepared = prepare_letters(broker.delivery(), group, &check, choice).await;
         let mut resend = prepared.map_err(|error| to_error(broker, error))?;
         let topic = resend.topic.clone();
         let own = async {
@@ -81,7 +94,14 @@ pub(crate) async fn resend(request: Request) -> Answer {
             let has_more = matches!(outcome, Ok(true));
             let error =
                 outcome.err().map(|it| to_error(broker, it)).map(|it| (it.status.as_u16(), it.message));
-            ResendPart { partitions, sent: resend.sent, skipped: resend.skipped, has_more, error }
+            ResendPart {
+                partitions,
+                sent: resend.sent,
+                discarded: resend.discarded,
+                skipped: resend.skipped,
+                has_more,
+                error,
+            }
         };
         if request.is_part() {
             return Reply::of(&own.await);
@@ -92,10 +112,10 @@ pub(crate) async fn resend(request: Request) -> Answer {
         nodes.retain(|node| missing.brokers().all(|(silent, _)| silent != *node));
         let asking = forward::parts_of::<ResendPart>(&request, &nodes, forward::WORK_PATIENCE);
         let (own, others) = (own.await, asking.await);
-        let ResendPart { partitions, sent, skipped, has_more, error } =
+        let ResendPart { partitions, sent, discarded, skipped, has_more, error } =
             others.parts.into_iter().map(|(_, part)| part).fold(own, ResendPart::join);
-        if sent > 0 || skipped > 0 || !others.missing.is_empty() {
-            request.audit("sent the dead letters of a group again", group);
+        if sent > 0 || discarded > 0 || skipped > 0 || !others.missing.is_empty() {
+            request.audit(change, group);
             services.renew_groups().await;
         }
         if let Some((status, mut message)) = error {
@@ -106,8 +126,12 @@ pub(crate) async fn resend(request: Request) -> Answer {
         }
         missing.extend(&others.missing);
         let others = topic.partitions.len().saturating_sub(partitions);
-        Ok(missing
-            .reply(json!({ "sent": sent, "skipped": skipped, "more": has_more, "other_partitions": others })))
+        Ok(missing.reply(match discards {
+            true => json!({ "discarded": discarded, "more": has_more, "other_partitions": others }),
+            false => {
+                json!({ "sent": sent, "skipped": skipped, "more": has_more, "other_partitions": others })
+            }
+        }))
     }))
     .await?
 }
@@ -117,6 +141,9 @@ pub(crate) async fn resend(request: Request) -> Answer {
 struct ResendPart {
     partitions: usize,
     sent: usize,
+    /// Version 0.4 sends none.
+    #[serde(default)]
+    discarded: usize,
     skipped: usize,
     has_more: bool,
     /// The status and the message.
@@ -128,6 +155,7 @@ impl ResendPart {
         Self {
             partitions: self.partitions.saturating_add(other.partitions),
             sent: self.sent.saturating_add(other.sent),
+            discarded: self.discarded.saturating_add(other.discarded),
             skipped: self.skipped.saturating_add(other.skipped),
             has_more: self.has_more || other.has_more,
             error: self.error.or(other.error),
@@ -135,28 +163,27 @@ impl ResendPart {
     }
 }
 
-/// A body that asks for something, such as a dry run, must not send anything.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NoOptions {}
+/// A body that asks for something else, such as a dry run, must not change anything.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Chosen {
+    letters: Option<Vec<Place>>,
+    all: bool,
+}
 
-fn to_json((partition, letter): &(usize, Letter)) -> Value {
-    json!({
-        "partition": partition,
-        "offset": letter.offset,
-        "time": letter.time.0,
-        "source": { "topic": letter.source_topic, "partition": letter.source_partition, "offset": letter.source_offset },
-        "deliveries": letter.deliveries,
-        "reason": letter.reason,
-        "has_copy": letter.has_copy,
-        "preview": letter.preview,
-    })
+#[derive(Deserialize)]
+struct Place {
+    partition: usize,
+    offset: i64,
 }
 
 fn to_error(broker: &Broker, error: ResendError) -> Error {
     match error {
         ResendError::MissingTopic(_) => Error::new(StatusCode::NOT_FOUND, error),
-        ResendError::NoTopic | ResendError::NoSource => Error::new(StatusCode::CONFLICT, error),
+        ResendError::TooManyChosen => Error::invalid(error),
+        ResendError::NoTopic | ResendError::NoSource | ResendError::TooScattered => {
+            Error::new(StatusCode::CONFLICT, error)
+        }
         ResendError::Denied(_) => Error::forbidden(error),
         ResendError::Busy | ResendError::Store(_) => Error::unavailable(error),
         ResendError::NoLeader { ref topic, partition } => {

@@ -81,7 +81,7 @@ pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>,
     Ok((group, positions))
 }
 
-fn check_coordinates(request: &Request, id: &str) -> Result<(), Error> {
+pub(super) fn check_coordinates(request: &Request, id: &str) -> Result<(), Error> {
     let broker = request.broker();
     if broker.ownership().coordinates(id) { Ok(()) } else { Err(Peers::of(broker).not_coordinator(id)) }
 }

@@ -3,6 +3,7 @@
 use std::{fmt::Write, time::Duration};
 
 use ottla_engine::{
+    queues::FailureNote,
     rules::{Operation, ResourceKind},
     workers::{Receipt, Received, Verdict},
 };
@@ -35,6 +36,8 @@ struct Settlement {
     receipt: String,
     delay_ms: Option<u64>,
     lock_ms: Option<u64>,
+    error: Option<String>,
+    output: Option<String>,
 }
 
 pub(crate) async fn receive(mut request: Request) -> Answer {
@@ -85,7 +88,11 @@ pub(crate) fn extend(request: Request) -> impl Future<Output = Answer> {
 async fn settle(request: Request, verdict: Verdict) -> Answer {
     let (group, workers) = (&request.names[0], &request.services.workers);
     request.check(Operation::Read, ResourceKind::Group, group)?;
-    let Settlement { receipt, delay_ms, lock_ms } = parse_json(&request.body)?;
+    let Settlement { receipt, delay_ms, lock_ms, error, output } = parse_json(&request.body)?;
+    let note = (error.is_some() || output.is_some()).then_some(FailureNote { error, output, delay_ms: None });
+    if note.is_some() && !matches!(verdict, Verdict::Release(_) | Verdict::Reject) {
+        return Err(Error::invalid("only release and reject take error and output"));
+    }
     let verdict = match (verdict, delay_ms, lock_ms) {
         (_, None, None) => verdict,
         (Verdict::Release(_), _, None) => Verdict::Release(delay_ms),
@@ -98,7 +105,7 @@ async fn settle(request: Request, verdict: Verdict) -> Answer {
     }
     request.check(Operation::Read, ResourceKind::Topic, &workers.topic_of(&receipt)?.name)?;
     let _permit = request.services.settlements.acquire().await;
-    workers.settle(&receipt, verdict).await?;
+    workers.settle(&receipt, verdict, note).await?;
     done()
 }
 

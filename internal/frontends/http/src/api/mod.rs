@@ -12,6 +12,7 @@ pub(crate) mod operator;
 pub(crate) mod permissions;
 mod positions;
 pub(crate) mod produce;
+pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod scheduled;

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
+    alerts::Ledger,
     memory::{UNCOUNTED_BYTES, try_reserve},
     missing::Missing,
     reply::Error,
@@ -29,6 +30,8 @@ pub(crate) enum Question {
     Partitions(Vec<Lookup>, Detail),
     Request(Passed),
     Jobs(LeaderCall),
+    /// Asks for the faults of a broker, with the id and the ledger of the one that sends alerts.
+    Alerts(i32, Ledger),
 }
 
 /// The answers of several brokers.

@@ -7,8 +7,8 @@
 //! | `leaders` | the current figures of some partitions |
 //! | `survey` | the cached figures of all partitions and groups, for lists |
 //!
-//! Invariants: only a client's request causes calls, and `/metrics` causes none. A request is passed on at most once. A sum with an
-//! unknown part is `null`.
+//! Invariants: only a client's request or the sender of alerts causes calls, and `/metrics` causes none. A request is passed on at
+//! most once. A sum with an unknown part is `null`.
 
 pub(crate) mod calls;
 pub(crate) mod leaders;

@@ -71,7 +71,8 @@ impl<'a> Facts<'a> {
             queue_bytes: broker.queues().memory().used(),
             registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()
-                + services.observed.trends.borrow().bytes(),
+                + services.observed.trends.borrow().bytes()
+                + services.observed.stuck_groups.borrow().bytes(),
             gauges: Gauges::of(broker),
         }
     }

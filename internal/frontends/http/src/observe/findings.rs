@@ -184,8 +184,8 @@ impl Findings<'_> {
         let visible = self.visible;
         // Deleting the mark of dead letters would let them be sent twice.
         let groups = lag.groups.iter().filter(|it| !it.overview.id.starts_with(MARK_PREFIX));
-        // More workers do not help a failing queue, which has a finding of its own.
-        let failing = broker.conditions().cases("queue-failing");
+        // More workers do not help these groups, which have a finding of their own.
+        let failing = ["queue-failing", "queue-paused"].map(|code| broker.conditions().cases(code)).concat();
         let groups = groups.filter(|it| failing.iter().all(|case| *case.subject != *it.overview.id));
         let runs =
             |it: &GroupLag| it.overview.members > 0 || broker.queues().has_http_workers(&it.overview.id);

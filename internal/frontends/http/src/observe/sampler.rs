@@ -13,7 +13,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::facts;
+use super::{disk, facts};
 use crate::{
     observed::{gauges::Gauges, history::Sample, rates::traffic},
     services::Services,
@@ -70,6 +70,11 @@ async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
     let stored = topics.all().flat_map(|topic| &topic.partitions).map(|log| log.local_size()).sum();
     let sample = Sample::of(&gauges, services.rates.total(), lag.as_deref(), stored);
     services.observed.history.borrow_mut().record(now.as_secs(), sample, !is_busy);
+    disk::measure_growth(services.broker(), &services.observed.history.borrow());
+    if let Some(lag) = lag {
+        let patience = services.alerts.config.group_stuck_after;
+        services.observed.stuck_groups.borrow_mut().measure(services.broker(), &lag, patience);
+    }
     is_busy
 }
 

@@ -1,11 +1,12 @@
 //! The calls of the command line about queues. They arrive in a tagged field of DescribeCluster, like
 //! [an operator's calls](ottla_engine::operator), but their permissions depend on the topics that they find.
 
-use std::fmt::Display;
+use std::{fmt::Display, time::Duration};
 
 use ottla_engine::{
-    delivery::{ResendError, ScheduleCall},
-    operator::OperatorError,
+    delivery::{LetterChoice, ResendError, ScheduleCall, count_open_letters, letter_json, prepare_letters},
+    operator::{OperatorError, PAGE_ITEMS_MAX},
+    queue_admin::{self, QueueAdminError},
     queues::named_outcomes,
     rules::{Operation, ResourceKind},
 };
@@ -14,8 +15,12 @@ use ottla_protocol::ErrorCode;
 use ottla_storage::StateStoreError;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::context::Context;
+
+/// How long a call counts dead letters.
+const COUNT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A call. Its JSON is a part of the protocol between the command line and the broker.
 #[derive(Deserialize)]
@@ -25,6 +30,16 @@ pub(super) enum QueueCall {
     DescribeQueue(String),
     /// Sends the dead letters of a share group again, in the partitions that this broker leads.
     ResendLetters(String),
+    /// The same for chosen letters, or to discard them.
+    HandleLetters(String, LetterChoice),
+    /// Lists up to this many open dead letters of a share group, in the partitions that this broker leads.
+    ListLetters(String, usize),
+    /// Counts those of all share groups.
+    CountLetters,
+    /// Skips the jobs of a share group, in the partitions that this broker leads.
+    PurgeQueue(String),
+    /// Deletes a share group and these topics. Without a list, it only tells what it would do. Only the group's coordinator acts.
+    DeleteQueue(String, Option<Vec<String>>),
     /// Lists or cancels scheduled records.
     Schedule(ScheduleCall),
 }
@@ -53,7 +68,18 @@ impl From<ResendError> for CallError {
             ResendError::NoTopic | ResendError::MissingTopic(_) => {
                 OperatorError::NotFound(error.to_string()).into()
             }
+            ResendError::TooManyChosen => OperatorError::Invalid(error.to_string()).into(),
             _ => unavailable(&error),
+        }
+    }
+}
+
+impl From<QueueAdminError> for CallError {
+    fn from(error: QueueAdminError) -> Self {
+        match error {
+            QueueAdminError::Denied(why) => Self::Denied(ErrorCode::GROUP_AUTHORIZATION_FAILED, why),
+            QueueAdminError::NotFound => OperatorError::NotFound(error.to_string()).into(),
+            QueueAdminError::Refused(_) | QueueAdminError::Unavailable(_) => unavailable(&error),
         }
     }
 }
@@ -71,11 +97,30 @@ pub(super) async fn answer(context: &Context, call: QueueCall) -> Result<Value, 
             });
             Ok(task.await.map_err(|error| unavailable(&error))?.map_err(OperatorError::from)?)
         }
-        // A task finishes the step even if the connection closes. Otherwise the next call would repeat its jobs.
         QueueCall::ResendLetters(group) => {
-            spawn_local(resend(context.clone(), group)).await.map_err(|error| unavailable(&error))?
+            complete(handle_letters(context.clone(), group, LetterChoice::default())).await
         }
+        QueueCall::HandleLetters(group, choice) => {
+            complete(handle_letters(context.clone(), group, choice)).await
+        }
+        QueueCall::ListLetters(group, limit) => list_letters(context, &group, limit).await,
+        QueueCall::CountLetters => {
+            let mut counts =
+                count_open_letters(context.broker().delivery(), Instant::now() + COUNT_PATIENCE).await;
+            counts
+                .retain(|group, _| context.allows_silently(Operation::Describe, ResourceKind::Group, group));
+            Ok(json!(Vec::from_iter(counts)))
+        }
+        QueueCall::PurgeQueue(group) => complete(purge(context.clone(), group)).await,
+        QueueCall::DeleteQueue(group, topics) => complete(delete(context.clone(), group, topics)).await,
     }
+}
+
+/// Runs a change as a task, so that it is completed and audited even if the connection closes.
+async fn complete(
+    change: impl Future<Output = Result<Value, CallError>> + 'static,
+) -> Result<Value, CallError> {
+    spawn_local(change).await.map_err(|error| unavailable(&error))?
 }
 
 /// Checks a permission. The error names it.
@@ -114,24 +159,65 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
     }
     is_complete &= partitions.len() == topics.values().sum::<usize>();
     let has_http_workers = progress.iter().any(|it| it.has_http_workers);
-    let letters = context.broker().live_settings().queue_settings(group).dead_letters;
+    let settings = context.broker().live_settings().queue_settings(group);
     Ok(json!({
         "partitions": partitions,
         "is_complete": is_complete,
         "is_paused": progress.iter().any(|it| it.is_paused && it.lag != Some(0)),
         "has_http_workers": has_http_workers,
-        "dead_letter_topic": letters.as_deref(),
+        "is_paused_by_operator": settings.is_paused,
+        "dead_letter_topic": settings.dead_letters.as_deref(),
     }))
 }
 
-async fn resend(context: Context, group: String) -> Result<Value, CallError> {
-    require(&context, Operation::Describe, ResourceKind::Group, &group)?;
-    let broker = context.broker();
-    let check = |operation, name: &str| {
-        let kind = ResourceKind::Topic;
-        context.check(operation, kind, name).map_err(|_| needs(operation, kind, name))
+async fn purge(context: Context, group: String) -> Result<Value, CallError> {
+    let outcome = queue_admin::purge(context.broker(), &group, &checker(&context)).await;
+    match &outcome {
+        Ok(purged) if purged.purged_partitions > 0 => context.audit_change("purged a queue", &group),
+        Err(QueueAdminError::Unavailable(_)) => context.audit_change("may have purged a queue", &group),
+        _ => {}
+    }
+    Ok(json!(outcome?))
+}
+
+async fn delete(context: Context, group: String, agreed: Option<Vec<String>>) -> Result<Value, CallError> {
+    let (broker, check) = (context.broker(), checker(&context));
+    if !broker.ownership().coordinates(&group) {
+        return Ok(Value::Null);
+    }
+    let Some(agreed) = agreed else {
+        return Ok(json!(queue_admin::deletion_plan(broker, &context.groups, &group, &check).await?));
     };
-    let mut resend = broker.delivery().prepare_resend(&group, &check).await?;
+    let audit = |change: &str, name: &str| context.audit_change(change, &name);
+    Ok(json!(
+        queue_admin::delete(broker, &context.groups, &group, &agreed, &check, context.requester(), &audit)
+            .await?
+    ))
+}
+
+async fn list_letters(context: &Context, group: &str, limit: usize) -> Result<Value, CallError> {
+    require(context, Operation::Describe, ResourceKind::Group, group)?;
+    let broker = context.broker();
+    let name = broker.live_settings().queue_settings(group).dead_letters.ok_or(ResendError::NoTopic)?;
+    require(context, Operation::Read, ResourceKind::Topic, &name)?;
+    let topic = broker.topics().named(&name).cloned().ok_or(ResendError::MissingTopic(name))?;
+    let led = topic
+        .partitions
+        .iter()
+        .filter(|log| log.bounds().high_watermark.0 >= 0 && broker.ownership().leads(log))
+        .count();
+    let (letters, has_more) =
+        broker.delivery().list_letters(group, &topic, limit.min(PAGE_ITEMS_MAX)).await?;
+    let letters = Vec::from_iter(letters.iter().map(letter_json));
+    Ok(json!({ "partitions": topic.partitions.len(), "led": led, "letters": letters, "more": has_more }))
+}
+
+async fn handle_letters(context: Context, group: String, choice: LetterChoice) -> Result<Value, CallError> {
+    let (operation, change) = choice.permission_and_change();
+    require(&context, operation, ResourceKind::Group, &group)?;
+    let broker = context.broker();
+    let check = |operation, name: &str| checker(&context)(operation, ResourceKind::Topic, name);
+    let mut resend = prepare_letters(broker.delivery(), &group, &check, choice).await?;
     let topic = resend.topic.clone();
     let (mut led, mut records) = (Vec::new(), 0);
     for (partition, log) in topic.partitions.iter().enumerate() {
@@ -142,8 +228,8 @@ async fn resend(context: Context, group: String) -> Result<Value, CallError> {
         }
     }
     let outcome = resend.run(context.broker_handle.appender()).await;
-    if resend.sent > 0 || resend.skipped > 0 {
-        context.audit_change("sent the dead letters of a group again", &group);
+    if resend.handled() > 0 {
+        context.audit_change(change, &group);
     } else if let Err(denied @ ResendError::Denied(_)) = outcome {
         return Err(denied.into());
     }
@@ -152,10 +238,15 @@ async fn resend(context: Context, group: String) -> Result<Value, CallError> {
         "led": led,
         "records": records,
         "sent": resend.sent,
+        "discarded": resend.discarded,
         "skipped": resend.skipped,
         "more": matches!(outcome, Ok(true)),
         "error": outcome.err().map(|it| it.to_string()),
     }))
+}
+
+fn checker(context: &Context) -> impl Fn(Operation, ResourceKind, &str) -> Result<(), String> {
+    |operation, kind, name| context.check(operation, kind, name).map_err(|_| needs(operation, kind, name))
 }
 
 fn needs(operation: Operation, kind: ResourceKind, name: &str) -> String {

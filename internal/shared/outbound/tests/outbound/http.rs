@@ -41,7 +41,7 @@ fn check(user: &str, answer: &str) -> (String, Result<Response, HttpError>) {
 
 #[test]
 fn a_user_in_the_url_becomes_a_header() {
-    for (user, login) in [("u:p@", "dTpw"), ("u@", "dTo=")] {
+    for (user, login) in [("u:p@", "dTpw"), ("u@", "dTo="), ("u:%2F@", "dTov")] {
         let (head, _) = check(user, "");
         assert!(head.starts_with("GET /?a=b HTTP/1.1\r\nhost: 127.0.0.1:"), "{head}");
         assert!(head.contains(&format!("authorization: Basic {login}\r\n")), "{head}");

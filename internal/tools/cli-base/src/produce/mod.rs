@@ -1,5 +1,6 @@
 //! `ottla produce`: `input` splits the input, `parser` makes a record of each piece, and `sender` sends and counts.
-//! `mistakes` warns of input that is not lines of text, and `encode` applies schemas. `spool` keeps lines on the disk.
+//! `mistakes` warns of input that is not lines of text, and `encode` applies schemas. `spool` keeps lines on the disk,
+//! and `supervisor` runs the program that writes them.
 
 mod encode;
 #[cfg(feature = "fuzzing")]
@@ -9,8 +10,10 @@ mod mistakes;
 mod parser;
 mod sender;
 mod spool;
+pub mod supervisor;
 
 use std::{
+    ffi::OsString,
     fmt::Display,
     io::{ErrorKind, IsTerminal},
     path::{Path, PathBuf},
@@ -32,7 +35,7 @@ use crate::{
     context::Context,
     escapes::Separator,
     failure::{Exit, Failure, Result},
-    lookup, terminal,
+    home, lookup, terminal,
 };
 
 /// Larger than the client's default, because a file arrives much faster than the records of a service.
@@ -45,9 +48,10 @@ const LARGER_RECORDS: &str =
 pub struct Flags {
     /// The topic to write to
     topic: String,
-    /// Send each file as one record; - is the standard input [default: each line of the standard input]
+    /// Send each file as one record; - is the standard input [default: each line of the standard input].
+    /// With --spool, `-- PROGRAM ARGUMENTS` runs a program, and sends the lines of its output
     #[arg(value_name = "FILE")]
-    files: Vec<PathBuf>,
+    files: Vec<OsString>,
     /// Send each line of the files as a record
     #[arg(long, short)]
     lines: bool,
@@ -97,12 +101,18 @@ pub struct Flags {
     transactional_id: Option<String>,
     /// Never make the input wait: keep unsent lines in this directory, also across restarts
     #[arg(long, value_name = "DIR", conflicts_with_all = [
-        "files", "json", "key_separator", "header_separator", "null", "gunzip", "schemas", "acks", "transactional_id",
+        "json", "key_separator", "header_separator", "null", "gunzip", "schemas", "acks", "transactional_id",
     ])]
     spool: Option<PathBuf>,
     /// Drop new lines while the spool has this size [default: 1GiB]
     #[arg(long, value_name = "SIZE", requires = "spool", value_parser = spool::size)]
     spool_size: Option<u64>,
+    /// Keep a stack trace in one record. Or add each line that matches REGEX to the record before it
+    #[arg(long, value_name = "REGEX", requires = "spool", require_equals = true, value_parser = regex_lite::Regex::new)]
+    multiline: Option<Option<regex_lite::Regex>>,
+    /// With a program: also copy its output to the standard output, for `docker logs`
+    #[arg(long, requires = "spool")]
+    tee: bool,
     /// Print no report unless something fails
     #[arg(long, short)]
     quiet: bool,
@@ -123,11 +133,15 @@ pub struct ConsoleSyntax {
 #[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     if let Some(directory) = &flags.spool {
+        if flags.tee || !flags.files.is_empty() {
+            return Err(Failure::usage("--spool takes no files, and --tee needs a program")
+                .hint("Write `< FILE` for a file, or `-- PROGRAM` at the end for a program."));
+        }
         return spool::run(directory, &flags, context).await;
     }
     // A mistyped name must not leave half of the files sent.
-    for path in flags.files.iter().filter(|path| *path != input::STANDARD) {
-        path.metadata().map_err(|error| unreadable(path, error))?;
+    for path in flags.paths().filter(|path| *path != *input::STANDARD) {
+        path.metadata().map_err(|error| unreadable(&path, error))?;
     }
     let kafka = connect(&flags, context).await?;
     let partitions = match lookup::topic(&kafka.admin(), &flags.topic).await {
@@ -176,10 +190,9 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
 }
 
 async fn send_all(mut sender: Sender<'_>, flags: &Flags, parser: &Parser<'_>, context: &Context) -> Outcomes {
-    let standard = [PathBuf::from(input::STANDARD)];
-    for path in if flags.files.is_empty() { &standard[..] } else { &flags.files } {
+    for path in flags.paths().chain(flags.files.is_empty().then(|| input::STANDARD.into())) {
         if context
-            .check(send_file(path, flags, parser, record_bytes_max(context), &mut sender).await)
+            .check(send_file(&path, flags, parser, record_bytes_max(context), &mut sender).await)
             .is_none()
         {
             break;
@@ -285,6 +298,10 @@ async fn send_file(
 }
 
 impl Flags {
+    fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.files.iter().map(home::expand)
+    }
+
     fn has_lines(&self) -> bool {
         let separators = [&self.delimiter, &self.key_separator, &self.header_separator];
         self.files.is_empty() || self.lines || self.json || separators.iter().any(|it| it.is_some())

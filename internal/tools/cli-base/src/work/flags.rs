@@ -11,7 +11,7 @@ Exit code 0 or a status of 2xx accepts the job. After any other outcome, the que
 
 The program gets the job's value on its standard input, and the variables OTTLA_JOB_TOPIC, OTTLA_JOB_PARTITION,
 OTTLA_JOB_OFFSET, OTTLA_JOB_DELIVERY and OTTLA_JOB_KEY. A record's header trace-id becomes OTTLA_JOB_HEADER_TRACE_ID.
-A URL gets headers such as Ottla-Job-Offset.
+A URL gets headers such as Ottla-Job-Offset, and the record's content-type.
 
 Ctrl-C or SIGTERM lets the running jobs finish. A second signal kills them.";
 
@@ -36,6 +36,9 @@ pub struct Flags {
     /// Exit codes or HTTP statuses that make a job a dead letter at once, separated by commas
     #[arg(long, value_name = "CODE", value_delimiter = ',', value_parser = value_parser!(u16).range(1..600))]
     pub(super) reject_on: Vec<u16>,
+    /// Add the last 2 KiB of the program's error output, or of the response, to a dead letter. They may contain secrets
+    #[arg(long)]
+    pub(super) error_output: bool,
     /// Stop if no job has run for this long, and none waits for its next attempt
     #[arg(long, value_name = "DURATION", value_parser = position::duration)]
     pub(super) idle: Option<Duration>,

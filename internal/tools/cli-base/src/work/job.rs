@@ -1,8 +1,13 @@
 //! The facts that a program or a URL gets with a job, and the outcomes of an attempt.
 
+use std::time::Duration;
+
 use ottla_client::consumer::Record;
 use ottla_lean::SortedMap;
+use serde_json::json;
 
+/// How much of the end of an error output a dead letter gets.
+pub const OUTPUT_BYTES_MAX: usize = 2048;
 /// Systems limit the size of variables and headers.
 const TEXT_BYTES_MAX: usize = 1024;
 /// The limits for a record's headers together. Many web servers refuse a request with more than 100 headers or 8 KiB of them.
@@ -19,13 +24,21 @@ pub struct Job {
 /// How an attempt has ended.
 pub enum Outcome {
     Done,
-    /// `code` is the exit code or the HTTP status, if there is one.
-    Failed {
-        code: Option<u16>,
-        reason: String,
-    },
+    Failed(Fault),
     /// The fault is the worker's, so it must take no further job.
     NotStarted(String),
+}
+
+/// Why an attempt has failed.
+#[derive(Default)]
+pub struct Fault {
+    /// The exit code or the HTTP status, if there is one.
+    pub code: Option<u16>,
+    pub reason: String,
+    /// Only with `--error-output`.
+    pub output: Vec<u8>,
+    /// The least wait before the next attempt.
+    pub delay: Option<Duration>,
 }
 
 impl Job {
@@ -42,6 +55,11 @@ impl Job {
 
     pub fn value(&self) -> &[u8] {
         self.record.value().unwrap_or_default()
+    }
+
+    /// The value of the record's last header `content-type`.
+    pub fn content_type(&self) -> Option<&[u8]> {
+        self.record.headers().filter(|it| it.name.eq_ignore_ascii_case("content-type")).last()?.value
     }
 
     /// The last header of a name counts.
@@ -66,7 +84,16 @@ impl Job {
 impl Outcome {
     /// A failure without a code.
     pub fn failed(reason: String) -> Self {
-        Self::Failed { code: None, reason }
+        Self::Failed(Fault { reason, ..Fault::default() })
+    }
+}
+
+impl Fault {
+    /// The note for the broker about the job at this offset. `ottla_engine::queues::FailureNote` defines its JSON.
+    pub fn note(&self, offset: i64) -> Vec<u8> {
+        let output = (!self.output.is_empty()).then(|| String::from_utf8_lossy(&self.output));
+        let delay_ms = self.delay.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        json!([offset, { "error": self.reason, "output": output, "delay_ms": delay_ms }]).to_string().into()
     }
 }
 

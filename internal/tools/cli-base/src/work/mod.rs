@@ -1,13 +1,15 @@
 //! `ottla queue work`: gives each `job` of a share group to a `program` or to an HTTP `endpoint`.
 //!
-//! Invariants: a job is accepted only after its attempt has succeeded. Every job that arrives starts at once, because the
-//! consumer fetches only as many jobs as may still run.
+//! Invariants: a job is accepted only after its attempt has succeeded. Every new job starts at once, because the consumer
+//! fetches only as many jobs as may still run. A job that is running or `settled` does not start again.
 
 mod endpoint;
+mod error_output;
 mod executable;
 mod flags;
 mod job;
 mod program;
+mod settled;
 
 use std::{
     future::pending,
@@ -24,8 +26,9 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 pub use self::flags::Flags;
 use self::{
     endpoint::Endpoint,
-    job::{Job, Outcome},
+    job::{Fault, Job, Outcome},
     program::Program,
+    settled::{JobId, Settled},
 };
 use crate::{
     consume::{
@@ -56,12 +59,13 @@ enum Handler<'a> {
 struct Worker<'a> {
     consumer: ShareConsumer,
     transfers: SlowTransfers,
-    /// The records of the running jobs, each with the number of its attempt.
-    held: Vec<(u64, ShareRecord)>,
+    /// The latest deliveries of the running jobs.
+    held: Vec<(JobId, ShareRecord)>,
+    recent: Settled,
     may_renew: bool,
     has_joined: bool,
     is_stopping: bool,
-    /// Whether the program is missing or the URL takes no connections at the moment.
+    /// Whether the program is missing, or the URL takes no connections or wants a pause.
     is_paused: bool,
     /// When the worker last had a job, or could not get one.
     idle_since: Instant,
@@ -80,8 +84,8 @@ struct Worker<'a> {
 #[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     let handler = match &flags.url {
-        Some(url) => Handler::Endpoint(Endpoint::new(url, &flags.header, flags.job_timeout)?),
-        None => Handler::Program(Program::find(&flags.program, flags.job_timeout)?),
+        Some(url) => Handler::Endpoint(Endpoint::new(url, &flags)?),
+        None => Handler::Program(Program::find(&flags)?),
     };
     let kafka = context.connect(&[BUDGET], &[]).await?;
     let (admin, queue, mut partitions) = (kafka.admin(), &flags.queue, Vec::new());
@@ -103,6 +107,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         consumer: consumer.subscribe_shared(&topics)?,
         transfers: SlowTransfers::of(&kafka),
         held: Vec::new(),
+        recent: Settled::new(flags.jobs.into()),
         may_renew,
         has_joined: false,
         is_stopping: false,
@@ -151,7 +156,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
 
 impl Worker<'_> {
     async fn run_jobs(&mut self, admin: &Admin, interrupt: &Interrupt) {
-        let (mut running, mut attempts, handler) = (FuturesUnordered::new(), 0, self.handler);
+        let (mut running, handler) = (FuturesUnordered::new(), self.handler);
         // Whether a fetch can still bring a job.
         let mut expects_jobs = true;
         let mut ticks = interval(RENEWAL_INTERVAL);
@@ -176,13 +181,12 @@ impl Worker<'_> {
                     }
                 }
                 _ = ticks.tick() => self.tick(),
-                Some((attempt, outcome)) = running.next() => self.finish(attempt, outcome),
+                Some((id, outcome)) = running.next() => self.finish(id, outcome),
                 received = receive(&mut self.consumer, fetches), if expects_jobs => match received {
                     Ok(Some(record)) => {
-                        attempts += 1;
-                        let job = Job { record: record.as_record().clone(), delivery: record.delivery_count() };
-                        running.push(async move { (attempts, handler.run(&job).await) });
-                        self.held.push((attempts, record));
+                        if let Some((id, job)) = self.take(record) {
+                            running.push(async move { (id, handler.run(&job).await) });
+                        }
                     }
                     Ok(None) => expects_jobs = false,
                     Err(error) if error.kind() == ErrorKind::DataCorruption => terminal::note(&error.to_string()),
@@ -196,31 +200,49 @@ impl Worker<'_> {
         }
     }
 
-    fn finish(&mut self, attempt: u64, outcome: Outcome) {
-        let Some(at) = self.held.iter().position(|(it, _)| *it == attempt) else { return };
-        let (_, record) = self.held.swap_remove(at);
+    /// Returns the job of a delivery, unless that must not start.
+    fn take(&mut self, record: ShareRecord) -> Option<(JobId, Job)> {
+        let id = JobId::of(record.as_record());
+        if let Some((_, earlier)) = self.held.iter_mut().find(|it| it.0 == id) {
+            mem::replace(earlier, record).abandon();
+            return None;
+        }
+        let record = self.recent.repeat(id, record)?;
+        let job = Job { record: record.as_record().clone(), delivery: record.delivery_count() };
+        self.held.push((id, record));
+        Some((id, job))
+    }
+
+    fn finish(&mut self, id: JobId, outcome: Outcome) {
+        let Some(at) = self.held.iter().position(|it| it.0 == id) else { return };
+        let (_, mut record) = self.held.swap_remove(at);
         self.idle_since = Instant::now();
-        match outcome {
+        let fault = match outcome {
             Outcome::Done => {
                 self.settled += 1;
-                record.accept();
+                return self.recent.settle(id, record, None);
             }
-            Outcome::Failed { code: Some(code), reason } if self.flags.reject_on.contains(&code) => {
+            Outcome::Failed(fault) if fault.code.is_some_and(|it| self.flags.reject_on.contains(&it)) => {
                 self.settled += 1;
-                note_job(&record, "was rejected", &reason);
-                record.reject();
+                note_job(&record, "was rejected", &fault.reason);
+                return self.recent.settle(id, record, Some(fault));
             }
-            Outcome::Failed { reason, .. } => {
-                self.failed += 1;
-                note_job(&record, "failed", &reason);
-                record.release();
+            Outcome::Failed(fault) => {
+                note_job(&record, "failed", &fault.reason);
+                fault
             }
             Outcome::NotStarted(reason) => {
-                self.failed += 1;
-                self.give_up(Failure::other(reason));
-                record.release();
+                self.give_up(Failure::other(&reason));
+                Fault { reason, ..Fault::default() }
             }
+        };
+        self.failed += 1;
+        // The release makes room for another job, so a pause must begin first.
+        if self.handler.rests() {
+            self.tick();
         }
+        record.explain(fault.note(record.offset()));
+        record.release();
     }
 
     /// Renews the locks, and checks whether the worker should pause or stop.
@@ -236,12 +258,11 @@ impl Worker<'_> {
         }
         self.storage_warning.check(|| self.consumer.storage_error());
         let obstacle = self.handler.obstacle();
-        if self.is_paused != obstacle.is_some() {
-            (self.is_paused, self.idle_since) = (obstacle.is_some(), Instant::now());
+        let pause = obstacle.as_deref().or(self.handler.rests().then_some("the URL has asked for a pause"));
+        if self.is_paused != pause.is_some() {
+            (self.is_paused, self.idle_since) = (pause.is_some(), Instant::now());
             self.consumer.stop_fetching();
-            terminal::note(
-                &obstacle.as_ref().map_or("Taking jobs again.".into(), |it| format!("Taking no jobs: {it}")),
-            );
+            terminal::note(&pause.map_or("Taking jobs again.".into(), |it| format!("Taking no jobs: {it}")));
         }
         if let Some(reason) = obstacle
             && self.is_idle()
@@ -266,7 +287,7 @@ impl Worker<'_> {
         if has_partitions && !self.has_joined {
             (self.has_joined, self.idle_since) = (true, Instant::now());
         }
-        if self.transfers.have_moved() {
+        if self.transfers.have_moved() || self.handler.rests() {
             self.idle_since = Instant::now();
         }
         let least = if has_partitions { FIRST_FETCH } else { self.context.timeout() };
@@ -305,6 +326,10 @@ impl Handler<'_> {
         }
     }
 
+    fn rests(&self) -> bool {
+        matches!(self, Self::Endpoint(endpoint) if endpoint.rests())
+    }
+
     /// Never returns.
     async fn watch(&self) {
         match self {
@@ -314,13 +339,17 @@ impl Handler<'_> {
     }
 }
 
-/// Fails for a queue that has paused its retries, because its jobs can wait for ever.
+/// Fails for a paused queue, because its jobs can wait for ever.
 async fn has_jobs_in_backoff(admin: &Admin, queue: &str) -> Result<bool> {
     let mut brokers = operator::brokers(admin).await?;
     let description: Value = operator::describe_queue(admin, &mut brokers, queue).await?.unwrap_or_default();
     // A job whose back-off has just ended needs time to arrive.
     sleep(FIRST_FETCH).await;
-    if description["is_paused"] == true {
+    if description["is_paused_by_operator"] == true {
+        return Err(
+            Failure::other(format!("queue {queue} is paused")).hint("`ottla queue resume` ends that.")
+        );
+    } else if description["is_paused"] == true {
         return Err(Failure::other(format!(
             "queue {queue} has paused its retries, because all recent jobs have failed"
         )));

@@ -15,15 +15,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::{
     signal::unix::{self, SignalKind},
     time::{sleep, timeout},
 };
 
 use super::{
+    error_output::ErrorOutput,
     executable,
-    job::{Job, Outcome},
+    flags::Flags,
+    job::{Fault, Job, Outcome},
 };
 use crate::failure::{Failure, Result};
 
@@ -33,6 +35,8 @@ const START_PATIENCE: Duration = Duration::from_secs(3);
 const START_INTERVAL: Duration = Duration::from_millis(100);
 /// The time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
+/// How often the worker looks for the processes of a job during that time.
+const GRACE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The process groups of the running jobs.
 static GROUPS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
@@ -42,12 +46,14 @@ pub struct Program<'a> {
     /// The name and the arguments.
     words: &'a [OsString],
     time_limit: Duration,
+    keeps_output: bool,
 }
 
 struct Process {
     child: Child,
     /// Signals the end of any child.
     ends: unix::Signal,
+    output: Option<ErrorOutput>,
 }
 
 /// Kills all running jobs before the worker exits. Without the worker, they would run while others have their records.
@@ -61,14 +67,15 @@ pub fn kill_all() {
 }
 
 impl<'a> Program<'a> {
-    /// `words` must not be empty.
-    pub fn find(words: &'a [OsString], time_limit: Duration) -> Result<Self> {
+    /// The flags must name a program.
+    pub fn find(flags: &'a Flags) -> Result<Self> {
+        let words = &flags.program;
         let path = executable::find(&words[0]).map_err(|why| {
             Failure::usage(format!("cannot run {}: {why}", words[0].display())).hint(
                 "No shell reads the command. Give the program's path and each argument as separate words.",
             )
         })?;
-        Ok(Self { path, words, time_limit })
+        Ok(Self { path, words, time_limit: flags.job_timeout, keeps_output: flags.error_output })
     }
 
     /// The reason why the program cannot start now, if there is one.
@@ -85,22 +92,23 @@ impl<'a> Program<'a> {
                 Err(error) => return Outcome::NotStarted(self.cannot_run(&error.to_string())),
             }
         };
-        let status = tokio::select! {
-            biased;
-            status = process.wait() => status,
-            () = sleep(self.time_limit) => {
+        let (code, reason) = match timeout(self.time_limit, process.wait()).await {
+            Ok(Ok(status)) => match status.code() {
+                Some(0) => return Outcome::Done,
+                Some(code) => (code.try_into().ok(), format!("exit code {code}")),
+                None => (None, status.to_string()),
+            },
+            Ok(Err(error)) => (None, format!("cannot wait for the program: {error}")),
+            Err(_) => {
                 process.stop().await;
-                return Outcome::failed("it ran for longer than --job-timeout".into());
+                (None, "it ran for longer than --job-timeout".into())
             }
         };
-        match status.map(|it| (it.code(), it)) {
-            Ok((Some(0), _)) => Outcome::Done,
-            Ok((Some(code), _)) => {
-                Outcome::Failed { code: code.try_into().ok(), reason: format!("exit code {code}") }
-            }
-            Ok((None, signal)) => Outcome::failed(signal.to_string()),
-            Err(error) => Outcome::failed(format!("cannot wait for the program: {error}")),
-        }
+        let output = match process.output.take() {
+            Some(output) => output.end().await,
+            None => Vec::new(),
+        };
+        Outcome::Failed(Fault { code, reason, output, delay: None })
     }
 
     fn start(&self, job: &Job) -> io::Result<Process> {
@@ -115,10 +123,11 @@ impl<'a> Program<'a> {
         }
         command
             .envs(job.facts().into_iter().map(|(name, value)| (format!("{VARIABLE_PREFIX}{name}"), value)));
+        let output = self.keeps_output.then(|| ErrorOutput::of(&mut command)).transpose()?;
         let mut groups = groups();
         let child = command.spawn()?;
         groups.push(Pid::from_child(&child));
-        Ok(Process { child, ends })
+        Ok(Process { child, ends, output })
     }
 
     fn cannot_run(&self, why: &str) -> String {
@@ -138,8 +147,17 @@ impl Process {
 
     /// Ends the program and its children. It gives up on a process that even SIGKILL does not end.
     async fn stop(&mut self) {
-        for signal in [Signal::TERM, Signal::KILL] {
-            let _ = kill_process_group(Pid::from_child(&self.child), signal);
+        let group = Pid::from_child(&self.child);
+        let _ = kill_process_group(group, Signal::TERM);
+        let all_ended = async {
+            let _ = self.wait().await;
+            // A shell ends at once, while its children still clean up.
+            while test_kill_process_group(group).is_ok() {
+                sleep(GRACE_INTERVAL).await;
+            }
+        };
+        if timeout(GRACE, all_ended).await.is_err() {
+            let _ = kill_process_group(group, Signal::KILL);
             let _ = timeout(GRACE, self.wait()).await;
         }
     }

@@ -1,13 +1,12 @@
 //! Splits TOML into sections with flat keys, and remembers their lines. No error repeats a value, because it may be a password.
 
-use std::path::Path;
-
 use ottla_lean::{LeanSort, SortedMap};
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
 };
 
+use super::sources::{SourceFile, Sources};
 use crate::{
     failure::{Failure, Result},
     lookup, profile_file,
@@ -35,18 +34,19 @@ pub struct Lines {
     keys: Vec<(String, usize)>,
 }
 
-/// A file, and the mistakes that were found in it so far.
+/// The files, and the mistakes that were found in them so far.
 pub struct Document<'a> {
-    pub path: &'a Path,
-    text: &'a str,
-    line_ends: Vec<usize>,
-    root: DeTable<'a>,
+    pub sources: &'a Sources,
+    parts: Vec<Part<'a>>,
+    /// The index of the part that is being read.
+    current: usize,
     mistakes: Vec<(usize, Failure)>,
 }
 
-/// Adds the file and the line to a failure.
-pub fn at(path: &Path, line: usize, failure: impl Into<Failure>) -> Failure {
-    failure.into().within(&format!("{}:{line}", path.display()))
+struct Part<'a> {
+    file: &'a SourceFile,
+    line_ends: Vec<usize>,
+    root: DeTable<'a>,
 }
 
 /// The failure for a key that is not one of `known`.
@@ -80,45 +80,66 @@ impl Field {
 
 impl Lines {
     /// Adds the line of this key, or else that of the section.
-    pub fn locate_key(&self, path: &Path, key: &str, failure: Failure) -> Failure {
+    pub fn locate_key(&self, sources: &Sources, key: &str, failure: Failure) -> Failure {
         let line = self.keys.iter().find(|it| it.0 == key).map_or(self.section, |it| it.1);
-        at(path, line, failure)
+        sources.at(line, failure)
     }
 
     /// The same for the longest key that a broker's refusal mentions. Kafka's responses name a wrong setting only in their text.
-    pub fn locate(&self, path: &Path, failure: Failure) -> Failure {
+    pub fn locate(&self, sources: &Sources, failure: Failure) -> Failure {
         let named = self.keys.iter().filter(|(key, _)| failure.message.contains(key.as_str()));
         let line = named.max_by_key(|(key, _)| key.len()).map_or(self.section, |it| it.1);
-        at(path, line, failure)
+        sources.at(line, failure)
     }
 }
 
 impl<'a> Document<'a> {
     /// `kinds` are the valid keys at the top level.
-    pub fn parse(path: &'a Path, text: &'a str, kinds: &[&str]) -> Result<Self> {
-        let root = profile_file::parse(path, text)?;
-        let line_ends = text.match_indices('\n').map(|it| it.0).collect();
-        let mut document = Self { path, text, line_ends, root: DeTable::new(), mistakes: Vec::new() };
-        for key in root.keys().filter(|it| !kinds.contains(&&**it.get_ref())) {
-            document.refuse(document.line(key), unknown_key(key.get_ref(), kinds));
+    pub fn parse(sources: &'a Sources, kinds: &[&str]) -> Result<Self> {
+        let mut document = Self { sources, parts: Vec::new(), current: 0, mistakes: Vec::new() };
+        for (at, file) in sources.files().iter().enumerate() {
+            let root = profile_file::parse(&file.path, &file.text)?;
+            let line_ends = file.text.match_indices('\n').map(|it| it.0).collect();
+            document.parts.push(Part { file, line_ends, root: DeTable::new() });
+            document.current = at;
+            for key in root.keys().filter(|it| !kinds.contains(&&**it.get_ref())) {
+                document.refuse(document.line(key), unknown_key(key.get_ref(), kinds));
+            }
+            document.parts[at].root = root;
         }
-        Ok(Self { root, ..document })
+        Ok(document)
     }
 
     /// Takes the sections `[KIND.NAME]`.
     pub fn named(&mut self, kind: &str) -> Vec<Section> {
-        let Some(all) = self.root.remove(kind) else { return Vec::new() };
-        let form = format!("[{kind}.NAME]");
-        let sections = self.table(&all, &form).into_iter().flatten();
-        sections.filter_map(|(name, it)| self.section(name.get_ref(), self.line(name), it, &form)).collect()
+        let (form, mut sections, mut lines) = (format!("[{kind}.NAME]"), Vec::new(), SortedMap::new());
+        for at in 0..self.parts.len() {
+            let Some(all) = self.take(at, kind) else { continue };
+            for (name, value) in self.table(&all, &form).into_iter().flatten() {
+                let line = self.line(name);
+                match lines.insert(name.get_ref().to_string(), line).map(|it| self.sources.place(it)) {
+                    Some(other) => self.refuse(line, Failure::usage(format!("{other} has this section too"))),
+                    None => sections.extend(self.section(name.get_ref(), line, value, &form)),
+                }
+            }
+        }
+        sections
     }
 
-    /// Takes the sections `[[KIND]]`. `None` if the file does not mention them.
+    /// Takes the sections `[[KIND]]`. `None` if no file mentions them.
     pub fn listed(&mut self, kind: &str) -> Option<Vec<Section>> {
-        let (all, form) = (self.root.remove(kind)?, format!("[[{kind}]]"));
-        let sections =
-            self.check(self.line(&all), all.get_ref().as_array().ok_or_else(|| wrong_form(&form)))?;
-        Some(sections.iter().filter_map(|it| self.section("", self.line(it), it, &form)).collect())
+        let (form, mut sections) = (format!("[[{kind}]]"), None::<Vec<_>>);
+        for at in 0..self.parts.len() {
+            let Some(all) = self.take(at, kind) else { continue };
+            if let Some(list) =
+                self.check(self.line(&all), all.get_ref().as_array().ok_or_else(|| wrong_form(&form)))
+            {
+                sections
+                    .get_or_insert_default()
+                    .extend(list.iter().filter_map(|it| self.section("", self.line(it), it, &form)));
+            }
+        }
+        sections
     }
 
     /// Passes each key to `read`, and records its failures. Returns whether there were none.
@@ -135,7 +156,7 @@ impl<'a> Document<'a> {
     }
 
     pub fn refuse(&mut self, line: usize, failure: Failure) {
-        self.mistakes.push((line, at(self.path, line, failure)));
+        self.mistakes.push((line, self.sources.at(line, failure)));
     }
 
     /// The mistakes in the order of their lines.
@@ -144,8 +165,15 @@ impl<'a> Document<'a> {
         self.mistakes.into_iter().map(|it| it.1).collect()
     }
 
+    /// Begins to read a key at the top level of a part.
+    fn take(&mut self, part: usize, kind: &str) -> Option<Spanned<DeValue<'a>>> {
+        self.current = part;
+        self.parts[part].root.remove(kind)
+    }
+
     fn line<T>(&self, item: &Spanned<T>) -> usize {
-        1 + self.line_ends.partition_point(|end| *end < item.span().start)
+        let Part { file, line_ends, .. } = &self.parts[self.current];
+        file.lines_before + 1 + line_ends.partition_point(|end| *end < item.span().start)
     }
 
     fn table<'v>(&mut self, value: &'v Spanned<DeValue<'a>>, form: &str) -> Option<&'v DeTable<'a>> {
@@ -169,7 +197,8 @@ impl<'a> Document<'a> {
     fn flatten(&mut self, prefix: &str, table: &DeTable<'a>, fields: &mut SortedMap<String, Field>) {
         for (key, value) in table {
             let (line, key) = (self.line(key), format!("{prefix}{}", key.get_ref()));
-            let is_heading = self.text.get(value.span()).is_some_and(|it| it.starts_with('['));
+            let is_heading =
+                self.parts[self.current].file.text.get(value.span()).is_some_and(|it| it.starts_with('['));
             let values: Option<Vec<_>> = match value.get_ref() {
                 DeValue::Table(inner) if is_heading || inner.is_empty() => {
                     let hint = "Put a name with dots in quotes, as in [topics.\"orders.eu\"]. Settings need no heading.";

@@ -7,12 +7,13 @@ use ottla_client::admin::{Acl, QuotaEntity, QuotaName};
 use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
-    document::{Document, Field, Lines, Section, at, unknown_key},
+    document::{Document, Field, Lines, Section, unknown_key},
     settings::{Wanted, is_of_brokers},
+    sources::Sources,
 };
 use crate::{
     acl,
-    failure::{Failure, Result},
+    failure::{Exit, Failure, Result},
     grant, home,
     lookup::ORDER_VIEW,
     password::{self, PasswordError},
@@ -24,7 +25,9 @@ use crate::{
     user::warn_of_prefix,
 };
 
-const FILE_MIB_MAX: u64 = 16;
+/// A short section with arrays can stand for very many ACLs. An ACL counts once more for each [`ACL_NAME_BYTES`] of a long name.
+const ACLS_MAX: usize = 200_000;
+const ACL_NAME_BYTES: usize = 256;
 const ACL_KEYS: &[&str] = &[
     "user",
     "principal",
@@ -71,8 +74,8 @@ pub struct Queue {
 pub struct User {
     pub name: String,
     pub lines: Lines,
-    /// Only a dry run can lack it.
-    pub password: Option<String>,
+    /// Or the place and the reason why it is missing. A user who exists needs none.
+    pub password: Result<String, String>,
 }
 
 pub struct Quota {
@@ -81,13 +84,9 @@ pub struct Quota {
     pub values: SortedMap<String, f64>,
 }
 
-/// Returns the set-up, and all mistakes in the file.
-pub fn read(path: &Path, needs_passwords: bool) -> Result<(Setup, Vec<Failure>)> {
-    let text = text::read_up_to(path, Fallback::Refuse, FILE_MIB_MAX)?;
-    if text.trim().is_empty() {
-        note(&format!("warning: {} is empty.", path.display()));
-    }
-    let mut document = Document::parse(path, &text, &["topics", "queues", "users", "acls", "quotas"])?;
+/// Returns the set-up, and all mistakes in the files. An invalid password is none, unless `checks_passwords` is set.
+pub fn read(sources: &Sources, checks_passwords: bool) -> Result<(Setup, Vec<Failure>)> {
+    let mut document = Document::parse(sources, &["topics", "queues", "users", "acls", "quotas"])?;
     let mut setup = Setup::default();
     for section in document.named("topics") {
         setup.add_topic(&section, &mut document);
@@ -96,10 +95,12 @@ pub fn read(path: &Path, needs_passwords: bool) -> Result<(Setup, Vec<Failure>)>
         setup.add_queue(&section, &mut document);
     }
     for section in document.named("users") {
-        setup.add_user(&section, needs_passwords, &mut document);
+        setup.add_user(&section, checks_passwords, &mut document);
     }
-    setup.acls =
-        document.listed("acls").map(|all| all.iter().flat_map(|it| acls(it, &mut document)).collect());
+    let mut room = ACLS_MAX;
+    setup.acls = document
+        .listed("acls")
+        .map(|all| all.iter().flat_map(|it| acls(it, &mut room, &mut document)).collect());
     for section in document.listed("quotas").unwrap_or_default() {
         setup.add_quota(&section, &mut document);
     }
@@ -197,8 +198,8 @@ impl Setup {
         self.queues.insert(name.clone(), Queue { lines, topics, start, settings });
     }
 
-    fn add_user(&mut self, section: &Section, needs_password: bool, document: &mut Document<'_>) {
-        let (name, path) = (section.name.clone(), document.path);
+    fn add_user(&mut self, section: &Section, checks_password: bool, document: &mut Document<'_>) {
+        let (name, path) = (section.name.clone(), document.sources.path(section.line));
         if name.is_empty() || name.contains(terminal::is_unsafe) {
             return document
                 .refuse(section.line, Failure::usage("a user needs a name without control characters"));
@@ -218,14 +219,10 @@ impl Setup {
             }
         };
         let password = match password {
-            Err(failure) if !needs_password => {
-                note(&format!(
-                    "warning: {}. Only a dry run works without it.",
-                    at(path, line, failure).message
-                ));
-                None
+            Err(failure) if checks_password && failure.exit != Exit::NotFound => {
+                return document.refuse(line, failure);
             }
-            password => document.check(line, password),
+            password => password.map_err(|failure| document.sources.at(line, failure).message),
         };
         self.users.push(User { name, lines: section.lines(), password });
     }
@@ -276,14 +273,17 @@ impl Setup {
         } else if let Some(other) =
             self.quotas.insert(canonical(&entity), Quota { entity, lines: section.lines(), values })
         {
-            let message = format!("line {} already has the quotas of these clients", other.lines.section);
+            let message = format!(
+                "{} already has the quotas of these clients",
+                document.sources.place(other.lines.section)
+            );
             document.refuse(section.line, Failure::usage(message));
         }
     }
 }
 
-/// The keys are the flags of `ottla acl add`.
-fn acls(section: &Section, document: &mut Document<'_>) -> Vec<(Acl, usize)> {
+/// The keys are the flags of `ottla acl add`. `room` is the number of ACLs that may still follow.
+fn acls(section: &Section, room: &mut usize, document: &mut Document<'_>) -> Vec<(Acl, usize)> {
     let mut flags = acl::Flags::default();
     let is_valid = document.read_fields(section, |key, field| {
         let values = field.values.clone();
@@ -315,14 +315,28 @@ fn acls(section: &Section, document: &mut Document<'_>) -> Vec<(Acl, usize)> {
     if !is_valid {
         return Vec::new();
     }
+    let resources = flags.topic.len() + flags.group.len() + flags.transactional_id.len() + 1;
+    let most = resources
+        .saturating_mul(flags.user.len() + flags.principal.len())
+        .saturating_mul(flags.operation.len().max(1));
+    let longest = section.fields.values().flat_map(|it| &it.values).map(String::len).max();
+    let weight = 1 + longest.unwrap_or(0) / ACL_NAME_BYTES;
+    if most.saturating_mul(weight) > *room {
+        document.refuse(
+            section.line,
+            Failure::usage(format!("one run takes about {ACLS_MAX} ACLs, and this section exceeds that")),
+        );
+        return Vec::new();
+    }
     flags.warn_of_mqtt_wildcards();
     for topic in &flags.topic {
         document.check(section.line, grant::check_mqtt_filter(topic, flags.prefixed));
     }
     let acls = flags.new_acls().map_err(|it| it.hint(format!("The keys are {}.", ACL_KEYS.join(", "))));
     let acls = document.check(section.line, acls).unwrap_or_default();
+    *room = room.saturating_sub(acls.len() * weight);
     for flaw in SortedSet::from_iter(acls.iter().filter_map(never_matches)) {
-        note(&format!("warning: {}:{}: {flaw}.", document.path.display(), section.line));
+        note(&format!("warning: {}: {flaw}.", document.sources.place(section.line)));
     }
     acls.into_iter().map(|it| (it, section.line)).collect()
 }
@@ -343,8 +357,8 @@ fn password_in_variable(name: &str) -> Result<String> {
     // A name of another form may be the password itself, so errors omit it.
     let is_usual = name.chars().all(|it| matches!(it, 'A'..='Z' | '0'..='9' | '_')) && name.contains('_');
     let shown = if is_usual { name } else { "of password.env" };
-    let value =
-        env::var_os(name).ok_or_else(|| Failure::usage(format!("the variable {shown} is not set")))?;
+    let value = env::var_os(name)
+        .ok_or_else(|| Failure::new(Exit::NotFound, format!("the variable {shown} is not set")))?;
     checked_password(value.as_bytes())
 }
 
@@ -352,8 +366,9 @@ fn password_in_variable(name: &str) -> Result<String> {
 fn password_in_file(name: &str, setup: &Path) -> Result<String> {
     let path = home::at_home(Path::new(name)).unwrap_or_else(|| setup.with_file_name("").join(name));
     if matches!(path.try_exists(), Ok(false)) {
-        return Err(Failure::usage("the file of password.file does not exist")
-            .hint(format!("A relative path starts at the directory of {}.", setup.display())));
+        let message =
+            "the file of password.file does not exist (a relative path starts at this file's directory)";
+        return Err(Failure::new(Exit::NotFound, message));
     }
     checked_password(text::read_file(&path, Fallback::Refuse)?.trim_end_matches(['\r', '\n']).as_bytes())
 }

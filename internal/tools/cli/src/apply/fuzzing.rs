@@ -2,7 +2,11 @@
 
 use std::path::Path;
 
+use super::sources::Sources;
+
 /// Whether the file has no mistakes.
 pub fn is_setup(path: &Path) -> bool {
-    super::file::read(path, true).is_ok_and(|(_, mistakes)| mistakes.is_empty())
+    Sources::read(&[path.into()])
+        .and_then(|it| super::file::read(&it, true))
+        .is_ok_and(|(_, mistakes)| mistakes.is_empty())
 }

@@ -1,7 +1,7 @@
 //! `ottla apply`: makes a cluster match a file.
 //!
-//! `file` reads the file with `document`, `plan` compares it with the cluster, and the resulting `step`s make the changes.
-//! `export` writes such a file. The command stores no state, so another run completes an interrupted one.
+//! `file` reads the `sources` with `document`, `plan` compares them with the cluster, and the resulting `step`s make the
+//! changes. `export` writes such a file. The command stores no state, so another run completes an interrupted one.
 
 mod document;
 mod export;
@@ -10,14 +10,22 @@ mod file;
 pub mod fuzzing;
 mod plan;
 mod settings;
+mod sources;
 mod step;
 
-use std::path::{Path, PathBuf};
+use std::{
+    io::{self, IsTerminal},
+    path::PathBuf,
+};
 
 use futures_util::future::join_all;
 use ottla_client::Admin;
 
-use self::{plan::Planner, step::Step};
+use self::{
+    plan::Planner,
+    sources::Sources,
+    step::{Stage, Step},
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -30,14 +38,17 @@ const STEPS_IN_FLIGHT_MAX: usize = 16;
 /// The flags of `ottla apply`.
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// A TOML file with topics, queues, users, ACLs and quotas
-    #[arg(required_unless_present = "export")]
-    file: Option<PathBuf>,
-    /// Check the file and show the changes, but make none
+    /// TOML files with topics, queues, users, ACLs and quotas. They count as one
+    #[arg(value_name = "FILE", required_unless_present = "export")]
+    files: Vec<PathBuf>,
+    /// Check the files and show the changes, but make none
     #[arg(long)]
     dry_run: bool,
+    /// Like --dry-run, but exit with 6 if there is anything to change
+    #[arg(long)]
+    check: bool,
     /// Print the file that describes the cluster
-    #[arg(long, conflicts_with_all = ["file", "dry_run", "remove_acls", "set_passwords", "output"])]
+    #[arg(long, conflicts_with_all = ["files", "dry_run", "check", "remove_acls", "set_passwords", "output"])]
     export: bool,
     /// Remove all ACLs that are not in the file
     #[arg(long)]
@@ -51,25 +62,29 @@ pub struct Flags {
 
 /// Runs the command.
 pub async fn run(flags: Flags, context: &Context) -> Result {
-    let Some(path) = &flags.file else { return export::run(context).await };
-    let Flags { dry_run, remove_acls, set_passwords, .. } = flags;
+    if flags.files.is_empty() {
+        return export::run(context).await;
+    }
+    let Flags { remove_acls, set_passwords, .. } = flags;
+    let (sources, is_dry) = (&Sources::read(&flags.files)?, flags.dry_run || flags.check);
     let stop_if_failed = || match context.exit() {
         Exit::Success => Ok(()),
         exit => Err(Failure::new(exit, "nothing was changed")),
     };
-    let (setup, mistakes) = file::read(path, !dry_run)?;
+    let (setup, mistakes) = file::read(sources, !is_dry)?;
     mistakes.into_iter().for_each(|it| context.fail(it));
     stop_if_failed()?;
     if remove_acls && setup.acls.is_none() {
-        return Err(Failure::usage(format!(
-            "{} has no ACLs, so --remove-acls would remove all",
-            path.display()
-        ))
-        .hint("If you want that, write `acls = []` at the top of the file."));
+        let subject = match &flags.files[..] {
+            [path] => format!("{} has", path.display()),
+            _ => "the files have".into(),
+        };
+        return Err(Failure::usage(format!("{subject} no ACLs, so --remove-acls would remove all"))
+            .hint("If you want that, write `acls = []` at the top of the file."));
     }
     let admin = &context.admin().await?;
-    let steps = Planner { admin, context, path, remove_acls, set_passwords }.plan(&setup).await?;
-    validate(&steps, path, dry_run, admin, context).await?;
+    let steps = Planner { admin, context, sources, remove_acls, set_passwords, is_dry }.plan(&setup).await?;
+    validate(&steps, sources, is_dry, admin, context).await?;
     stop_if_failed()?;
 
     let changes = Vec::from_iter(steps.iter().flat_map(|it| &it.changes));
@@ -81,23 +96,41 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let count = changes.len();
     if count == 0 {
         note("There is nothing to change.");
-    } else if dry_run {
+    } else if flags.check {
+        return Err(Failure::new(
+            Exit::NeedsAttention,
+            format!("the cluster differs; changes to make: {count}"),
+        ));
+    } else if is_dry {
         note(&format!("Changes to make: {count}. This was a dry run."));
     } else {
-        if changes.iter().any(|it| it.risk.is_some()) {
-            flags.consent.ask("The changes marked with ! need your consent. Make all changes?")?;
+        let (is_risky, grows) = (
+            changes.iter().any(|it| it.risk.is_some()),
+            steps.iter().any(|it| it.stage == Stage::Partitions),
+        );
+        // Scripts for release 0.4 add partitions without --yes.
+        if is_risky || (grows && io::stdin().is_terminal()) {
+            let growth = if grows { "New partitions cannot be removed, and keys will move. " } else { "" };
+            let risks = if is_risky { "The changes marked with ! need your consent. " } else { "" };
+            flags.consent.ask(&format!("{growth}{risks}Make all changes?"))?;
         }
-        execute(&steps, path, admin, context).await?;
+        execute(&steps, sources, admin, context).await?;
         note(&format!("Changes made: {count}."));
     }
     Ok(())
 }
 
 /// Lets the brokers check the steps, and reports each refusal.
-async fn validate(steps: &[Step], path: &Path, is_dry: bool, admin: &Admin, context: &Context) -> Result {
+async fn validate(
+    steps: &[Step],
+    sources: &Sources,
+    is_dry: bool,
+    admin: &Admin,
+    context: &Context,
+) -> Result {
     let mut is_complete = true;
     for steps in steps.chunks(STEPS_IN_FLIGHT_MAX) {
-        for result in join_all(steps.iter().map(|it| it.validate(admin, path))).await {
+        for result in join_all(steps.iter().map(|it| it.validate(admin, sources))).await {
             match result {
                 Ok(()) => {}
                 Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
@@ -113,10 +146,10 @@ async fn validate(steps: &[Step], path: &Path, is_dry: bool, admin: &Admin, cont
 }
 
 /// Stops at a failure, because later steps can depend on earlier ones.
-async fn execute(steps: &[Step], path: &Path, admin: &Admin, context: &Context) -> Result {
+async fn execute(steps: &[Step], sources: &Sources, admin: &Admin, context: &Context) -> Result {
     let stages = steps.chunk_by(|one, other| one.stage == other.stage);
     for steps in stages.flat_map(|it| it.chunks(STEPS_IN_FLIGHT_MAX)) {
-        let results = join_all(steps.iter().map(|it| it.execute(admin, path))).await;
+        let results = join_all(steps.iter().map(|it| it.execute(admin, sources))).await;
         results.into_iter().filter_map(Result::err).for_each(|it| context.fail(it));
         if context.exit() != Exit::Success {
             return Err(Failure::other("not all changes were made")

@@ -1,7 +1,5 @@
 //! Compares a file with a cluster. It changes nothing, and asks only about the kinds of object that the file has.
 
-use std::path::Path;
-
 use futures_util::{StreamExt, stream};
 use ottla_client::{
     Admin, ErrorKind, KafkaBuilder,
@@ -15,9 +13,10 @@ use ottla_client::{
 use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use super::{
-    document::{Lines, at},
+    document::Lines,
     file::{Queue, Quota, Setup, Topic, User, canonical},
     settings::{self, DESCRIPTIONS_MAX, Settings, Wanted},
+    sources::Sources,
     step::{Action, Change, Request, Stage, Step},
 };
 use crate::{
@@ -37,9 +36,10 @@ const OWN_USER: &str = "you log in as this user";
 pub struct Planner<'a> {
     pub admin: &'a Admin,
     pub context: &'a Context,
-    pub path: &'a Path,
+    pub sources: &'a Sources,
     pub remove_acls: bool,
     pub set_passwords: bool,
+    pub is_dry: bool,
 }
 
 impl Planner<'_> {
@@ -66,7 +66,9 @@ impl Planner<'_> {
     fn report(&self, line: usize, steps: Result<Vec<Step>>) -> Result<Vec<Step>> {
         match steps {
             Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
-            steps => Ok(self.context.check(steps.map_err(|it| at(self.path, line, it))).unwrap_or_default()),
+            steps => {
+                Ok(self.context.check(steps.map_err(|it| self.sources.at(line, it))).unwrap_or_default())
+            }
         }
     }
 
@@ -134,7 +136,7 @@ impl Planner<'_> {
         match topic.partitions {
             Some(total) if total < count => {
                 let message = format!("topic {name} has {count} partitions, and the number can only grow");
-                self.context.fail(lines.locate_key(self.path, "partitions", Failure::usage(message)));
+                self.context.fail(lines.locate_key(self.sources, "partitions", Failure::usage(message)));
             }
             Some(total) if total > count => steps.push(Step {
                 stage: Stage::Partitions,
@@ -233,7 +235,15 @@ impl Planner<'_> {
         let (mut steps, mut untried) = (Vec::new(), 0);
         while let Some((has_password, User { name, lines, password })) = logins.next().await {
             let (has_password, present) = (has_password?, present.get(name));
-            untried += usize::from(has_password.is_none() && password.is_some());
+            match password {
+                Ok(_) => untried += usize::from(has_password.is_none()),
+                Err(why) if present.is_some() && !self.set_passwords => {
+                    note(&format!("The password of user {name} stays as it is. {why}."));
+                    continue;
+                }
+                Err(why) if self.is_dry => note(&format!("warning: {why}. Only a dry run works without it.")),
+                Err(why) => self.context.fail(Failure::usage(why)),
+            }
             let is_own = self.context.user().as_ref() == Some(name);
             let [(first, _), (last, last_name)] = MECHANISMS;
             let (change, mechanisms) = match present {
@@ -276,7 +286,7 @@ impl Planner<'_> {
         let Some(present) = present.filter(|_| !self.set_passwords) else { return Ok(Some(false)) };
         let has_sasl =
             self.context.property("security.protocol").is_some_and(|it| it.to_uppercase().contains("SASL"));
-        let Some(password) = user.password.as_ref().filter(|_| has_sasl) else { return Ok(None) };
+        let Some(password) = user.password.as_ref().ok().filter(|_| has_sasl) else { return Ok(None) };
         let mut verdict = None;
         for mechanism in present.credentials.iter().filter_map(|it| it.mechanism) {
             let login = match mechanism {

@@ -113,9 +113,10 @@ impl Wanted {
     }
 }
 
-/// The settings that somebody has given the object, except the temporary ones of a reassignment.
+/// The settings that somebody has given the object, except the temporary ones of a reassignment or a pause.
 pub fn own(present: &ConfigDescription) -> Settings {
-    let own = present.entries.iter().filter(|it| is_own(it) && !it.name.ends_with(".throttled.replicas"));
+    let is_temporary = |name: &str| name.ends_with(".throttled.replicas") || name == crate::queue::PAUSED;
+    let own = present.entries.iter().filter(|it| is_own(it) && !is_temporary(&it.name));
     own.filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect()
 }
 

@@ -1,16 +1,13 @@
 //! The steps of a plan: their order, their requests, and how the user sees them.
 
-use std::{fmt::Display, path::Path, slice};
+use std::{fmt::Display, slice};
 
 use ottla_client::{
     Admin, Error,
     admin::{Acl, AclFilter, ConfigChanges, NewPartitions, NewTopic, QuotaChanges, ScramMechanism},
 };
 
-use super::{
-    document::{Lines, at},
-    settings::with_unit,
-};
+use super::{document::Lines, settings::with_unit, sources::Sources};
 use crate::{
     failure::{Failure, Result},
     lookup,
@@ -96,7 +93,7 @@ pub struct Change {
 
 impl Step {
     /// Asks the brokers whether they would accept the step, if the protocol can do that.
-    pub async fn validate(&self, admin: &Admin, path: &Path) -> Result {
+    pub async fn validate(&self, admin: &Admin, sources: &Sources) -> Result {
         let result = match &self.request {
             Request::CreateTopic(_, topic) | Request::ConfigureNewView(_, topic) => {
                 admin.validate_topic(topic.clone()).await
@@ -105,18 +102,18 @@ impl Step {
             Request::SetQuotas(changes) => admin.validate_quotas(changes.clone()).await,
             _ => Ok(()),
         };
-        result.map_err(|error| self.lines.locate(path, refusal(error)))
+        result.map_err(|error| self.lines.locate(sources, refusal(error)))
     }
 
-    pub async fn execute(&self, admin: &Admin, path: &Path) -> Result {
-        let sent = self.send(admin, path).await;
+    pub async fn execute(&self, admin: &Admin, sources: &Sources) -> Result {
+        let sent = self.send(admin, sources).await;
         match self.request {
             Request::AddAcls(_) | Request::RemoveAcls(_) => sent,
-            _ => sent.map_err(|failure| self.lines.locate(path, failure)),
+            _ => sent.map_err(|failure| self.lines.locate(sources, failure)),
         }
     }
 
-    async fn send(&self, admin: &Admin, path: &Path) -> Result {
+    async fn send(&self, admin: &Admin, sources: &Sources) -> Result {
         match &self.request {
             Request::CreateTopic(name, topic) => {
                 admin.create_topics([topic.clone()]).await?.remove(0).1.map_err(refusal)?;
@@ -139,7 +136,7 @@ impl Step {
             Request::AddAcls(acls) => {
                 let results = admin.create_acls(acls.iter().map(|it| it.0.clone())).await?;
                 for ((_, line), (_, result)) in acls.iter().zip(results) {
-                    result.map_err(|error| at(path, *line, error))?;
+                    result.map_err(|error| sources.at(*line, error))?;
                 }
             }
             Request::RemoveAcls(acls) => {

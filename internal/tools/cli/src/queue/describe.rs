@@ -43,21 +43,22 @@ const QUEUE_COLUMNS: &[&str] = &[
 ];
 
 #[derive(Deserialize)]
-struct Description {
+pub struct Description {
     partitions: Vec<Value>,
     is_complete: bool,
-    is_paused: bool,
-    has_http_workers: bool,
+    /// Whether the broker has paused the retries.
+    pub is_paused: bool,
+    /// Version 0.4 sends none.
+    #[serde(default)]
+    pub is_paused_by_operator: bool,
+    pub has_http_workers: bool,
     dead_letter_topic: Option<String>,
 }
 
 pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
     let (admin, is_named) = (&context.admin().await?, !queues.is_empty());
     if !is_named {
-        let list = admin.list_groups().await?;
-        list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
-        queues.extend(list.groups.into_iter().filter(|it| it.protocol_type == "share").map(|it| it.id));
-        queues.lean_sort();
+        queues = all_queues(admin, context).await?;
     }
     let (mut brokers, mut table) = (operator::brokers(admin).await?, Table::new(QUEUE_COLUMNS));
     for queue in lookup::distinct(&queues) {
@@ -73,7 +74,9 @@ pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
         if description.has_http_workers {
             terminal::note(&format!("Queue {queue} has HTTP workers, which do not count as members."));
         }
-        if description.is_paused {
+        if description.is_paused_by_operator {
+            terminal::note(&format!("Queue {queue} is paused. `ottla queue resume` ends that."));
+        } else if description.is_paused {
             terminal::note(&format!(
                 "Queue {queue} has paused its retries, because all recent jobs have failed. It resumes when a few jobs succeed."
             ));
@@ -82,24 +85,40 @@ pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
                  or set share.retry.backoff.ms=0 for the group until they are given up.",
             );
         }
-        let group = admin.describe_share_groups([queue]).await?.remove(0).1;
-        table.push(description.into_row(queue, group.ok().map(|it| it.members.len())));
+        table.push(description.into_row(queue, members(admin, queue).await?));
     }
     context.print_or(&table, "There are no queues.")
 }
 
-async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<Description> {
+/// The names of the share groups, sorted.
+pub async fn all_queues(admin: &Admin, context: &Context) -> Result<Vec<String>> {
+    let list = admin.list_groups().await?;
+    list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
+    let mut queues =
+        Vec::from_iter(list.groups.into_iter().filter(|it| it.protocol_type == "share").map(|it| it.id));
+    queues.lean_sort();
+    Ok(queues)
+}
+
+pub async fn members(admin: &Admin, queue: &str) -> Result<Option<usize>> {
+    Ok(admin.describe_share_groups([queue]).await?.remove(0).1.ok().map(|it| it.members.len()))
+}
+
+pub async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<Description> {
     let description = operator::describe_queue(admin, brokers, queue).await?;
     description.ok_or_else(|| Failure::other("this command needs a broker of Ottla 0.4.0 or later"))
 }
 
 impl Description {
+    /// The sum of a count over all partitions.
+    pub fn total(&self, name: &str) -> Option<i64> {
+        let sum = self.partitions.iter().try_fold(0, |sum: i64, it| sum.checked_add(it[name].as_i64()?));
+        sum.filter(|_| self.is_complete)
+    }
+
     fn into_row(self, queue: &str, members: Option<usize>) -> Vec<Cell> {
         let (mut row, mut partitions) = (row![queue, members], Table::new(PARTITION_COLUMNS));
-        for name in COUNTS {
-            let sum = self.partitions.iter().try_fold(0, |sum: i64, it| sum.checked_add(it[name].as_i64()?));
-            row.push(sum.filter(|_| self.is_complete).into());
-        }
+        row.extend(COUNTS.iter().map(|name| Cell::from(self.total(name))));
         for it in &self.partitions {
             let mut cells = row![it["topic"].as_str(), it["partition"].as_i64()];
             cells.extend(COUNTS.iter().map(|name| Cell::from(it[name].as_i64())));

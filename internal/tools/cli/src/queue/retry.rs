@@ -1,17 +1,48 @@
-//! `ottla queue retry`. Each broker sends the letters in the partitions that it leads, in calls of a few seconds.
+//! `ottla queue retry` and `discard`. Each broker handles the letters in the partitions that it leads, in calls of a few seconds.
 
 use ottla_client::Admin;
 use ottla_lean::SortedSet;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup, operator,
     table::{Table, row},
-    terminal,
+    terminal::{self, Consent},
 };
+
+/// The most letters that one call can name.
+const CALL_LETTERS: usize = 100;
+
+/// The partition and the offset of a letter.
+type Letter = (i32, i64);
+
+/// The flags of `retry`.
+#[derive(Debug, clap::Args)]
+pub struct RetryFlags {
+    /// The queue
+    queue: String,
+    /// The letters as `ottla queue dead-letters` names them, such as 0:17 [default: all]
+    #[arg(value_name = "LETTER", value_parser = letter)]
+    letters: Vec<Letter>,
+}
+
+/// The flags of `discard`.
+#[derive(Debug, clap::Args)]
+pub struct DiscardFlags {
+    /// The queue
+    queue: String,
+    /// The letters as `ottla queue dead-letters` names them, such as 0:17
+    #[arg(value_name = "LETTER", value_parser = letter, required_unless_present = "all")]
+    letters: Vec<Letter>,
+    /// Discard all letters. The command asks first
+    #[arg(long, conflicts_with = "letters")]
+    all: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
 
 /// The answer to one call.
 #[derive(Deserialize)]
@@ -21,6 +52,9 @@ struct Step {
     led: Vec<i32>,
     records: usize,
     sent: usize,
+    /// Version 0.4 sends none.
+    #[serde(default)]
+    discarded: usize,
     skipped: usize,
     more: bool,
     error: Option<String>,
@@ -28,30 +62,34 @@ struct Step {
 
 #[derive(Default)]
 struct Totals {
-    sent: usize,
+    /// The letters that were sent or discarded.
+    handled: usize,
     skipped: usize,
     partitions: Option<usize>,
     finished_partitions: SortedSet<i32>,
 }
 
-pub async fn run(queue: &str, context: &Context) -> Result {
+pub async fn discard(
+    DiscardFlags { queue, letters, all, consent }: DiscardFlags,
+    context: &Context,
+) -> Result {
     let admin = &context.admin().await?;
+    lookup::queue(admin, &queue).await?;
+    if all {
+        consent.ask(&format!("Give up the jobs of all dead letters of queue {queue}?"))?;
+    }
+    let Some(totals) = handle(admin, &queue, letters, true, context).await? else { return Ok(()) };
+    let table = Table::of(&["queue", "discarded"], [row![queue, totals.handled]]);
+    context.print_changes(&table, |row| format!("Letters discarded: {}.", row[1]))
+}
+
+pub async fn retry(RetryFlags { queue, letters }: RetryFlags, context: &Context) -> Result {
+    let (admin, queue) = (&context.admin().await?, &queue);
     let topics = lookup::queue(admin, queue).await?;
-    let (mut totals, mut outcome) = (Totals::default(), Ok(()));
-    for broker in operator::brokers(admin).await? {
-        outcome = outcome.and(totals.send_from(admin, broker, queue).await);
-    }
-    let Totals { sent, skipped, partitions, finished_partitions } = totals;
-    // The failure of a broker without letters does not matter.
-    if partitions != Some(finished_partitions.len()) {
-        context.fail(outcome.err().unwrap_or_else(|| {
-            Failure::new(Exit::Unreachable, "a partition of the dead-letter topic has no leader")
-                .hint("Run the command again. It sends only the remaining letters.")
-        }));
-        if sent == 0 && skipped == 0 {
-            return Ok(());
-        }
-    }
+    let Some(Totals { handled: sent, skipped, .. }) = handle(admin, queue, letters, false, context).await?
+    else {
+        return Ok(());
+    };
     if skipped > 0 {
         terminal::note(&format!(
             "Letters skipped: {skipped}. Their jobs are gone, their topic refuses them, or the queue does not read that topic."
@@ -62,6 +100,53 @@ pub async fn run(queue: &str, context: &Context) -> Result {
     }
     let table = Table::of(&["queue", "sent", "skipped"], [row![queue, sent, skipped]]);
     context.print_changes(&table, |row| format!("Jobs sent again: {}.", row[1]))
+}
+
+/// Handles these letters, or all if there are none. `None` after a failure that has changed nothing.
+async fn handle(
+    admin: &Admin,
+    queue: &str,
+    letters: Vec<Letter>,
+    discards: bool,
+    context: &Context,
+) -> Result<Option<Totals>> {
+    let letters = Vec::from_iter(SortedSet::from_iter(letters));
+    let call = |letters: Option<&[Letter]>| json!({ "handle_letters": [queue, { "discards": discards, "letters": letters }] });
+    let calls = match (letters.is_empty(), discards) {
+        // Version 0.4 knows only this call.
+        (true, false) => vec![json!({ "resend_letters": queue })],
+        (true, true) => vec![call(None)],
+        (false, _) => letters.chunks(CALL_LETTERS).map(Some).map(call).collect(),
+    };
+    let (mut totals, mut outcome) = (Totals::default(), Ok(()));
+    for broker in operator::brokers(admin).await? {
+        outcome = outcome.and(totals.ask(admin, broker, &calls).await);
+    }
+    let count = totals.handled.saturating_add(totals.skipped);
+    // The failure of a broker without letters does not matter.
+    let failure = if totals.partitions != Some(totals.finished_partitions.len()) {
+        outcome.err().unwrap_or_else(|| {
+            Failure::new(Exit::Unreachable, "a partition of the dead-letter topic has no leader")
+                .hint("Run the command again. It handles only the remaining letters.")
+        })
+    } else if count < letters.len() {
+        let missing = letters.len() - count;
+        Failure::new(
+            Exit::NotFound,
+            format!("letters that do not exist, or were retried or discarded before: {missing}"),
+        )
+    } else {
+        return Ok(Some(totals));
+    };
+    context.fail(failure);
+    Ok((count > 0).then_some(totals))
+}
+
+fn letter(text: &str) -> Result<Letter, &'static str> {
+    let parsed = text
+        .split_once(':')
+        .and_then(|(partition, offset)| Some((partition.parse().ok()?, offset.parse().ok()?)));
+    parsed.filter(|it: &Letter| it.0 >= 0 && it.1 >= 0).ok_or("write PARTITION:OFFSET, such as 0:17")
 }
 
 /// The jobs are new records of their topic, so each of its readers gets them.
@@ -92,28 +177,38 @@ async fn other_groups(admin: &Admin, queue: &str, topics: &[String]) -> Result<S
 }
 
 impl Totals {
-    async fn send_from(&mut self, admin: &Admin, broker: i32, queue: &str) -> Result {
+    async fn ask(&mut self, admin: &Admin, broker: i32, calls: &[Value]) -> Result {
+        let mut led = Vec::new();
+        for call in calls {
+            led = self.repeat(admin, broker, call).await?;
+        }
+        self.finished_partitions.extend(led);
+        Ok(())
+    }
+
+    /// Repeats a call until no letters are left. Returns the partitions of the broker.
+    async fn repeat(&mut self, admin: &Admin, broker: i32, call: &Value) -> Result<Vec<i32>> {
         // Jobs that die again must not keep the command running. So it stops after as many letters as there were at first.
         let mut letters_left = None;
         loop {
-            let step: Step = operator::call(admin, broker, &json!({ "resend_letters": queue })).await?;
-            self.sent = self.sent.saturating_add(step.sent);
+            let step: Step = operator::call(admin, broker, call).await?;
+            let handled = step.sent.saturating_add(step.discarded);
+            self.handled = self.handled.saturating_add(handled);
             self.skipped = self.skipped.saturating_add(step.skipped);
             self.partitions = Some(step.partitions);
             if let Some(error) = step.error {
                 return Err(Failure::other(error));
             }
             let left = letters_left.get_or_insert(step.records);
-            *left = left.saturating_sub(step.sent).saturating_sub(step.skipped);
+            *left = left.saturating_sub(handled).saturating_sub(step.skipped);
             if !step.more {
-                self.finished_partitions.extend(step.led);
-                return Ok(());
+                return Ok(step.led);
             } else if *left == 0 {
                 return Err(Failure::other("jobs keep dying while their letters are sent")
                     .hint("Fix the workers, and run the command again."));
             }
             terminal::take_over_progress();
-            terminal::progress(&format!("Jobs sent again: {}", self.sent));
+            terminal::progress(&format!("Letters: {}", self.handled));
         }
     }
 }

@@ -70,7 +70,7 @@ pub async fn list(ListFlags { jobs, count }: ListFlags, context: &Context) -> Re
             let [target, key, binary, preview] =
                 ["target", "key", "key_base64", "preview"].map(|it| job[it].as_str());
             table.push(row![
-                due(job, context.format),
+                time_cell(job["due"].as_i64(), context.format),
                 target,
                 job["partition"].as_i64(),
                 key,
@@ -136,9 +136,9 @@ async fn ask(admin: &Admin, call: &Value) -> Result<Answer> {
 }
 
 /// People see a date that `deliver-at` takes, and programs get milliseconds since 1970.
-fn due(job: &Value, format: Format) -> Cell {
-    match job["due"].as_i64().map(Timestamp::from_millisecond) {
+pub fn time_cell(ms: Option<i64>, format: Format) -> Cell {
+    match ms.map(Timestamp::from_millisecond) {
         Some(Ok(time)) if format == Format::Table => format!("{time:.0}").into(),
-        _ => job["due"].as_i64().into(),
+        _ => ms.into(),
     }
 }

@@ -112,6 +112,19 @@ impl Window {
         }
     }
 
+    /// Makes a record that awaits its next delivery wait for at least this long.
+    pub fn postpone(&mut self, offset: i64, delay: Duration, now: Duration) {
+        let (run, due) = (self.runs.at(offset), now + delay.min(CHOSEN_TIME_MAX));
+        let is_earlier = match run.state {
+            State::Available => due > now,
+            State::Waiting(time) | State::Delayed(time) => due > time,
+            _ => false,
+        };
+        if is_earlier && offset < self.end() {
+            self.runs.set(offset, Run { end: offset + 1, state: State::Delayed(due), ..run });
+        }
+    }
+
     /// Ends the locks and the waits that are due. Returns whether there were such locks: a stored wait ends by itself.
     pub fn tick(&mut self, rules: &Rules, now: Duration) -> bool {
         let mut is_changed = false;
@@ -152,7 +165,7 @@ impl Window {
                 && rules.is_next_last(run.deliveries - 1);
             let deliveries = if is_repeated { rules.deliveries_max - 1 } else { run.deliveries };
             let next = self.failed(&offsets, deliveries, &ending);
-            self.runs.set(offsets.start, Run { is_unanswered: next.is_queued(), ..next });
+            self.runs.set(offsets.start, Run { is_unanswered: next.state != State::Finished, ..next });
         }
         self.runs.tidy();
         true

@@ -37,6 +37,8 @@ pub(super) struct Probes {
     pub(super) offset: Option<i64>,
     pub(super) next_at: Duration,
     pub(super) count: u32,
+    /// How many probes have gone out since the last success.
+    pub(super) fruitless: u32,
 }
 
 /// The figures that a work queue's window exchanges with the others of its group, in [`Window::judge_together`].
@@ -120,6 +122,11 @@ impl Window {
         self.runs.iter()
     }
 
+    /// The run that has this offset.
+    pub fn run_at(&self, offset: i64) -> Run {
+        self.runs.at(offset)
+    }
+
     pub fn held_bytes(&self) -> usize {
         self.runs.held_bytes()
     }
@@ -156,6 +163,24 @@ impl Window {
             self.runs.tidy();
         }
         deleted > 0
+    }
+
+    /// Finishes the offsets before `end`, unless they are held or dead, and returns their number. No count includes them.
+    pub fn purge(&mut self, end: i64) -> u64 {
+        let mut purged = 0;
+        for index in 0..self.runs.list().len() {
+            let run = self.runs.list()[index];
+            if let Some(page) = run.page() {
+                purged += page.unfinished.unsigned_abs();
+                self.runs.replace(index..index + 1, &[Run::new(run.end, State::Finished)]);
+            }
+        }
+        self.runs.tidy();
+        purged += self.finish_queued(self.start()..end);
+        self.runs.tidy();
+        // The jobs that have failed are gone, so they must not pause the next ones.
+        (self.history.failures, self.probes) = (0, Probes::default());
+        purged
     }
 
     fn finish_queued(&mut self, offsets: Range<i64>) -> u64 {

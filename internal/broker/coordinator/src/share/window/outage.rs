@@ -13,7 +13,10 @@ use super::{
 
 /// This many different jobs must fail in a row, in all windows of a work queue together. Fewer are bad jobs, and run out of deliveries.
 const OUTAGE_JOBS: i64 = 10;
+/// The time between two probes grows by its first value after each [`PROBES_PER_STEP`] without a success.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(30);
+const PROBES_PER_STEP: u32 = 30;
 /// The first probe waits for the back-off, but no longer than this.
 const FIRST_PROBE_MAX: Duration = Duration::from_secs(5);
 /// A probe can split a run. With more runs than this, probes go in the order of their offsets.
@@ -39,7 +42,7 @@ impl Pause {
 impl Rules {
     /// Whether a group pauses its retries if this is the sum of the failures in its windows.
     pub fn pauses_at(&self, failures: i64) -> bool {
-        failures >= OUTAGE_JOBS && self.is_work_queue && !self.backoff.is_zero()
+        failures >= OUTAGE_JOBS && self.is_work_queue && !self.backoff.is_zero() && self.deliveries_max > 1
     }
 }
 
@@ -110,7 +113,9 @@ impl Window {
             (index < 0).then(|| it.end + index)
         });
         self.probes.offset = offset;
-        self.probes.next_at = now + PROBE_INTERVAL;
+        self.probes.next_at =
+            now + PROBE_INTERVAL_MAX.min(PROBE_INTERVAL * (1 + self.probes.fruitless / PROBES_PER_STEP));
+        self.probes.fruitless = self.probes.fruitless.saturating_add(1);
         self.probes.count = self.probes.count.wrapping_add(1);
     }
 
@@ -156,6 +161,7 @@ impl Window {
             self.history.accepted_end = self.history.accepted_end.max(offsets.end);
         }
         self.history.failures >>= 1;
+        self.probes.fruitless = 0;
         if !std::mem::take(&mut self.probes.next_at).is_zero() {
             // The next probe follows at once, and is chosen like the last one.
             self.probes.count = self.probes.count.wrapping_add(1);
@@ -175,7 +181,7 @@ impl Window {
         self.history.failures = failures.min(rules.unfinished_max.max(OUTAGE_JOBS));
         if self.is_failing() && !was_failing {
             self.probes.next_at = now + rules.backoff.clamp(PROBE_INTERVAL, FIRST_PROBE_MAX);
-            self.probes.offset = None;
+            (self.probes.offset, self.probes.fruitless) = (None, 0);
         }
     }
 

@@ -175,9 +175,9 @@ fn a_work_queue_repeats_a_last_delivery_that_ended_with_the_crash_of_another_job
 fn an_outage_uses_up_no_job_and_ends_by_itself() {
     for jobs in [10, 500, 10_000] {
         let mut it = Partition::new(jobs, RULES);
-        assert_eq!(it.work(600, |_| false), jobs.min(2000) as usize + 599);
+        assert_eq!(it.work(600, |_| false), jobs.min(2000) as usize + 175);
         assert_eq!(it.window.is_stalled(jobs, &RULES), jobs > 2000);
-        it.work(1, |_| true);
+        it.work(6, |_| true);
         assert_eq!(it.accepted_and_dropped(), (jobs as u64, 0));
     }
 }
@@ -386,4 +386,25 @@ fn check_against_model(seed: u8) -> u32 {
 fn the_window_agrees_with_a_model_of_each_job() {
     let (seeds, least) = sample_or_full((5..6, 0), (0..6, 10));
     assert!(seeds.map(check_against_model).sum::<u32>() > least, "the model must reach pages");
+}
+
+#[test]
+fn a_purge_finishes_the_jobs_in_pages_but_not_the_held_ones() {
+    let mut it = Partition::new(20_000, Rules { backoff: HOUR, ..RULES });
+    it.work(1, |offset| offset % 4 != 0);
+    it.log_end += 10;
+    assert_eq!((it.take(ONE, 2), it.window.has_pages()), (vec![20_000, 20_001], true));
+    let counts = it.window.counts();
+    assert_eq!((it.window.purge(it.log_end), it.window.has_pages()), (5008, false));
+    assert_eq!((it.window.start(), it.window.held(), it.window.counts()), (20_000, 2, counts));
+    assert_eq!(it.take(OTHER, 500), [0; 0]);
+}
+
+#[test]
+fn probes_slow_down_in_a_long_outage() {
+    let mut it = Partition::new(10, Rules { backoff_max: SECOND, ..RULES });
+    let deliveries = [30, 5 * 3600, 300].map(|seconds| it.work(seconds, |_| false));
+    assert_eq!((deliveries[0], deliveries[2]), (10 + 29, 10));
+    it.work(40, |_| true);
+    assert_eq!(it.accepted_and_dropped(), (10, 0));
 }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use ottla_engine::{
     coordinator::share::{Acknowledgement, Outcome},
+    queues::explain_failure,
     settings::QueueSettings,
 };
 use ottla_lean::SortedMap;
 use ottla_protocol::{
-    ErrorCode,
+    ErrorCode, FAILURE_NOTES, TaggedFields,
     messages::share_acknowledge::{
         LeaderIdAndEpoch, PartitionData, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
         ShareAcknowledgeTopicResponse,
@@ -26,7 +27,22 @@ use crate::{
 const RANGES_MAX: usize = 1 << 16;
 
 /// The first and the last offset, and the types.
-pub(super) type Batch<'a> = (i64, i64, &'a [i8]);
+type Batch<'a> = (i64, i64, &'a [i8]);
+
+/// The answers of a member in one partition.
+#[derive(Default)]
+pub(super) struct Answers<'a> {
+    batches: Vec<Batch<'a>>,
+    /// The value of the field [`FAILURE_NOTES`].
+    notes: &'a [u8],
+}
+
+impl<'a> Answers<'a> {
+    pub(super) fn add(&mut self, batches: impl Iterator<Item = Batch<'a>>, fields: &'a TaggedFields) {
+        self.batches.extend(batches);
+        self.notes = fields.get(FAILURE_NOTES).map_or(self.notes, |it| it);
+    }
+}
 
 /// Acknowledgements that have taken effect, or were refused. They may not be durable yet.
 pub(super) struct Begun(SortedMap<OffsetKey, Result<BoxFuture<Result<(), StateStoreError>>, Refusal>>);
@@ -46,7 +62,7 @@ pub(crate) async fn answer(
             return ShareAcknowledgeResponse { error_code, error_message, ..Default::default() };
         }
     };
-    let mut batches = SortedMap::<_, Vec<_>>::new();
+    let mut batches = SortedMap::<_, Answers<'_>>::new();
     for (topic, partition) in
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
     {
@@ -54,7 +70,8 @@ pub(crate) async fn answer(
             .acknowledgement_batches
             .iter()
             .map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
-        batches.entry(key_of(topic.topic_id, partition.partition_index)).or_default().extend(each);
+        let answers = batches.entry(key_of(topic.topic_id, partition.partition_index)).or_default();
+        answers.add(each, &partition.unknown_tagged_fields);
     }
     let settings = context.broker().live_settings().queue_settings(&session.group);
     let begun = begin(&context, &session, batches, request.is_renew_ack, &settings).await;
@@ -86,12 +103,12 @@ pub(crate) async fn answer(
 pub(super) async fn begin(
     context: &Context,
     session: &Arc<ShareSession>,
-    batches: SortedMap<OffsetKey, Vec<Batch<'_>>>,
+    answers: SortedMap<OffsetKey, Answers<'_>>,
     is_renewal: bool,
     settings: &QueueSettings,
 ) -> Begun {
     let mut begun = SortedMap::new();
-    for (key, batches) in batches {
+    for (key, Answers { batches, notes }) in answers {
         let apply = async {
             let (topic, acknowledgements) = (context.shared_topic(key)?, read(&batches, is_renewal)?);
             if !settings.may_renew && acknowledgements.iter().any(|it| it.outcome == Outcome::Renew) {
@@ -101,6 +118,8 @@ pub(super) async fn begin(
                 ));
             }
             let queue = session.queue(&topic, key).await.map_err(|error| context.refusal_of(&error))?;
+            let notes = serde_json::Deserializer::from_slice(notes).into_iter().map_while(Result::ok);
+            notes.for_each(|(offset, note)| explain_failure(&queue, session.holder, offset, note));
             let durable = queue.acknowledge(session.holder, &acknowledgements).await;
             Ok(Box::pin(durable.map_err(|error| context.refusal_of(&error))?) as BoxFuture<_>)
         };

@@ -84,18 +84,15 @@ async fn respond(
     context: &Context,
     request: &ShareFetchRequest,
 ) -> Result<(ShareFetchResponse, Vec<Vec<Part>>), Refusal> {
-    let named = request.topics.iter().flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .map(|it| (key_of(topic.topic_id, it.partition_index), &it.acknowledgement_batches))
-    });
-    let mut batches = SortedMap::<_, Vec<_>>::new();
-    for (key, all) in named.clone().filter(|(_, all)| !all.is_empty()) {
-        batches
-            .entry(key)
-            .or_default()
-            .extend(all.iter().map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..])));
+    let named = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|it| (key_of(topic.topic_id, it.partition_index), it)));
+    let mut batches = SortedMap::<_, acknowledge::Answers<'_>>::new();
+    for (key, partition) in named.clone().filter(|(_, it)| !it.acknowledgement_batches.is_empty()) {
+        let each = partition.acknowledgement_batches.iter();
+        let each = each.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
+        batches.entry(key).or_default().add(each, &partition.unknown_tagged_fields);
     }
     let (epoch, limits) = (
         request.share_session_epoch,

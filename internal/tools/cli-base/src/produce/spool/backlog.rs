@@ -120,6 +120,27 @@ impl Backlog {
         contents.save();
     }
 
+    /// Like [`append`](Self::append), for input that can wait. Returns false, and changes nothing, if there is no room. It uses the
+    /// memory only if nothing else is left to send, because the disk may then never have room.
+    pub fn try_append(&self, frames: &[u8], count: u64) -> bool {
+        let mut contents = self.lock();
+        let Progress { read, sent } = contents.progress;
+        if contents.write(read, frames).is_err() {
+            contents.open = None;
+            if sent < read || !contents.keep_in_memory(frames) {
+                return false;
+            }
+        }
+        contents.progress.read += count;
+        contents.save();
+        true
+    }
+
+    /// Whether some lines would be lost if the command ended now.
+    pub fn has_lines_in_memory(&self) -> bool {
+        self.lock().memory_bytes > 0
+    }
+
     /// Counts the next lines as dropped, because the disk was too slow for them.
     pub fn skip(&self, count: u64) {
         if count > 0 {

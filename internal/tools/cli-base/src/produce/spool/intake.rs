@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-use super::frame::Line;
+use super::{frame::Line, multiline::Joiner};
 use crate::{
     failure::Result,
     interrupt::Interrupt,
@@ -54,8 +54,8 @@ struct Queue {
 
 impl Intake {
     /// Reads the input to its end.
-    pub fn fill(&self, file: File, splitter: Splitter, interrupt: &Interrupt) {
-        self.end(self.read(file, splitter, interrupt));
+    pub fn fill(&self, file: File, splitter: Splitter, joiner: Option<Joiner>, interrupt: &Interrupt) {
+        self.end(self.read(file, splitter, joiner, interrupt));
     }
 
     /// Passes on all chunks, and returns how the input has ended.
@@ -72,20 +72,32 @@ impl Intake {
         }
     }
 
-    fn read(&self, file: File, mut splitter: Splitter, interrupt: &Interrupt) -> Result {
+    fn read(
+        &self,
+        file: File,
+        mut splitter: Splitter,
+        mut joiner: Option<Joiner>,
+        interrupt: &Interrupt,
+    ) -> Result {
         let is_pipe = file.metadata().is_ok_and(|it| it.file_type().is_fifo() || it.file_type().is_socket());
         let patience = if is_pipe { PATIENCE } else { Duration::MAX };
         let mut reader = input::reader(file, false);
         let (mut frames, mut pushed, mut number, mut read_at_ms) = (Vec::new(), 0, 0, 0);
-        let (mut interrupted_at, mut outcome) = (None, Ok(()));
+        let (mut interrupted_at, mut outcome, mut has_paused) = (None, Ok(()), false);
         loop {
             let next = splitter.next()?;
-            if let Next::Piece(text) = &next {
-                Line { number, read_at_ms, text: text.clone() }.encode(&mut frames);
+            let record = match (&next, &mut joiner) {
+                (Next::Piece(text), None) => Some((text.clone(), read_at_ms)),
+                (Next::Piece(text), Some(joiner)) => joiner.push(text, read_at_ms),
+                (Next::NeedsInput, _) if !has_paused => None,
+                (_, joiner) => joiner.as_mut().and_then(Joiner::take),
+            };
+            if let Some((text, read_at_ms)) = record {
+                Line { number, read_at_ms, text }.encode(&mut frames);
                 number += 1;
-                if frames.len() < CHUNK_BYTES {
-                    continue;
-                }
+            }
+            if matches!(next, Next::Piece(_)) && frames.len() < CHUNK_BYTES {
+                continue;
             }
             if !frames.is_empty() {
                 self.push(&frames, number - mem::replace(&mut pushed, number), patience);
@@ -106,7 +118,9 @@ impl Intake {
                 // This keeps an unfinished last line.
                 reader = Box::new(io::empty());
             }
-            if let Err(error) = splitter.fill(&mut reader)
+            let filled = splitter.fill(&mut reader);
+            has_paused = filled.is_err();
+            if let Err(error) = filled
                 && !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
             {
                 outcome = Err(unreadable(Path::new(input::STANDARD), error));

@@ -10,7 +10,8 @@ mod frame;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod intake;
-mod warning;
+mod multiline;
+pub(super) mod warning;
 
 use std::{
     cell::Cell,
@@ -19,7 +20,11 @@ use std::{
     path::{Path, PathBuf},
     pin::pin,
     process,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc::{self, RecvTimeoutError},
+    },
     thread,
     time::{Duration, Instant, UNIX_EPOCH},
 };
@@ -36,6 +41,7 @@ use self::{
     backlog::Backlog,
     destination::{Destination, Layout},
     intake::Intake,
+    multiline::Joiner,
     warning::Warning,
 };
 use super::{
@@ -52,6 +58,8 @@ use crate::{
 };
 
 const SIZE_DEFAULT: u64 = 1 << 30;
+/// How long the reading waits for the checks of the spool and the settings.
+const START_TIME: Duration = Duration::from_secs(2);
 /// How long to send after the end of the input. With `ANSWER_TIME`, this is less than the 10 s of `docker stop`.
 const END_TIME: Duration = Duration::from_secs(5);
 /// How much longer to wait for a pending batch, which the next start would repeat.
@@ -59,6 +67,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// How much longer a hanging disk or a blocked output may delay the exit.
 const EXIT_TIME: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the input from a file looks for room in a full spool.
+const ROOM_INTERVAL: Duration = Duration::from_millis(20);
 /// Lets lines accumulate between two batches.
 const LINGER: Duration = Duration::from_millis(10);
 
@@ -89,15 +99,22 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
         compression: flags.compression.clone(),
         request_bytes_max: super::record_bytes_max(context),
     };
-    let splitter = Splitter::any_lines(flags.delimiter.as_ref(), flags.exact, layout.line_bytes_max()?);
+    let (line_bytes_max, can_wait) = (layout.line_bytes_max()?, file.metadata().is_ok_and(|it| it.is_file()));
+    let splitter = Splitter::any_lines(flags.delimiter.as_ref(), flags.exact, line_bytes_max);
+    let joiner = flags.multiline.clone().map(|pattern| Joiner::new(pattern, line_bytes_max));
     let end_time = if context.has_own_timeout() { context.timeout() } else { END_TIME };
 
-    // The reading starts before the first use of the disk, which may hang.
+    // If the start fails, the lines must stay in the pipe for the supervisor. But the disk may also hang.
+    let (report_start, start) = mpsc::channel();
     let intake = Arc::new(Intake::default());
-    let (filled, signals) = (intake.clone(), interrupt.clone());
+    let has_waited = Arc::new(AtomicBool::new(false));
+    let (filled, signals, is_alive) = (intake.clone(), interrupt.clone(), has_waited.clone());
     spawn("input", move || {
-        filled.fill(file, splitter, &signals);
-        exit_after(end_time + ANSWER_TIME + EXIT_TIME)
+        if start.recv_timeout(START_TIME) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
+        filled.fill(file, splitter, joiner, &signals);
+        exit_after(end_time + ANSWER_TIME + EXIT_TIME, &is_alive)
     })?;
     let own = Backlog::create(&spool, flags.spool_size.unwrap_or(SIZE_DEFAULT))
         .map_err(|error| Failure::usage(format!("cannot use the spool {}: {error}", directory.display())))?;
@@ -111,15 +128,31 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
     let mut destination =
         Destination::new(context, layout, seed(&command.spool), &command.own, &command.is_pending)
             .inspect_err(|_| drop(command.own.close()))?;
+    let _ = report_start.send(());
 
-    let (own, arrived) = (command.own.clone(), command.arrived.clone());
+    let (own, arrived, signals) = (command.own.clone(), command.arrived.clone(), interrupt.clone());
     let (report_end, end) = oneshot::channel();
     spawn("disk", move || {
+        // Returns false if the input must not wait.
+        let wait = || {
+            let waits = can_wait && !signals.has_arrived();
+            if waits {
+                has_waited.store(true, Ordering::Relaxed);
+                thread::sleep(ROOM_INTERVAL);
+            }
+            waits
+        };
         let outcome = intake.drain(|chunk| {
-            own.append(&chunk.frames, chunk.lines);
+            while !(can_wait && own.try_append(&chunk.frames, chunk.lines)) {
+                if !wait() {
+                    own.append(&chunk.frames, chunk.lines);
+                    break;
+                }
+            }
             own.skip(chunk.dropped);
             arrived.notify_one();
         });
+        while own.has_lines_in_memory() && wait() {}
         drop(report_end.send(outcome));
     })?;
     let is_all_sent = tokio::select! {
@@ -273,9 +306,12 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result {
     thread.map(drop).map_err(|error| Failure::other(format!("cannot start: {error}")))
 }
 
-/// Ends the process even if the main thread is blocked.
-fn exit_after(time: Duration) -> ! {
+/// Ends the process even if the main thread is blocked. The time starts again if a file has waited for room meanwhile.
+fn exit_after(time: Duration, has_waited: &AtomicBool) -> ! {
     thread::sleep(time);
+    while has_waited.swap(false, Ordering::Relaxed) {
+        thread::sleep(time);
+    }
     warning::note("ottla: the spool's disk or the output hangs; lines that are still in memory are lost");
     warning::flush();
     process::exit(Exit::Failed as i32)

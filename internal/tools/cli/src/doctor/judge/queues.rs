@@ -117,6 +117,7 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
                 .flat_map(|code| cluster.conditions.cases(code))
                 .any(|it| it.subject == *id);
         let (fault, command) = match members {
+            _ if cluster.conditions.cases("queue-paused").iter().any(|it| it.subject == *id) => continue,
             0 if lag > 0 && !cluster.http_queues.contains(id) => (&BACKLOG_WITHOUT_MEMBERS, "group delete"),
             _ if lag > lag_max && !is_failing => (&BACKLOG, "group describe"),
             _ => continue,

@@ -1,0 +1,178 @@
+//! `ottla queue list`, `pause`, `purge`, `delete`, and the commands for single dead letters.
+
+use ottla_server::Server;
+use ottla_testing_internal::TestBroker;
+
+use super::shell::Shell;
+
+const WORK: &str = "ottla queue work q --idle 0s -o plain 2>>log";
+const LIST: &str = "ottla queue list -o plain";
+const LETTERS: &str = "ottla queue dead-letters q -o plain | cut -f1,4,5,6";
+
+/// The queue `q` gives each job a single attempt.
+fn prepare(bootstrap: impl ToString, flags: &str) -> Shell {
+    let shell = Shell::new(bootstrap);
+    shell.check(&format!("ottla queue create q --set share.delivery.count.limit=1 {flags} >/dev/null"), "");
+    shell
+}
+
+fn start(settings: &[&str]) -> (TestBroker, Shell) {
+    let broker = TestBroker::start(settings);
+    let shell = prepare(broker.address(), "-p 1");
+    (broker, shell)
+}
+
+/// A script that waits until the queue has this many open letters.
+fn until_letters(count: usize) -> String {
+    format!("eventually '{LIST} | cut -f6 | grep -x {count}'")
+}
+
+#[test]
+fn a_letter_says_why_and_is_retried_or_discarded_alone() {
+    let (broker, shell) = start(&[]);
+    let job = "sh -c 'read n; echo secret $n >&2; [ $n = 3 ] && kill -9 $$; exit $n'";
+    shell.check(&format!("seq 4 | ottla produce q -q; {WORK} -- {job}; {}", until_letters(4)), "q\t0\t4\t0");
+    let all = "0:0\t1\texit code 1\t1\n0:1\t1\texit code 2\t2\n0:2\t1\tsignal: 9 (SIGKILL)\t3\n0:3\t1\texit code 4\t4";
+    shell.check(LETTERS, all);
+    shell.check("ottla consume dlq.q --until end -o json | grep -c secret", "0\n[exit 1]");
+    shell.check("ottla doctor | grep -c 'new dead letters'", "1\n[exit 6]");
+
+    shell.check(
+        "ottla queue retry q 0:2; ottla queue discard q 0:1",
+        "Jobs sent again: 1.\nLetters discarded: 1.",
+    );
+    shell.check("ottla queue retry q 0:1 0:2 7:0", "ottla: letters that do not exist, [..]: 3\n[exit 8]");
+    shell.check(&format!("{WORK} --error-output -- {job}; {}", until_letters(3)), "q\t0\t1\t0");
+    shell.check(
+        "ottla queue dead-letters q | tail -2; grep -c 'secret 3' log",
+        "The error output of 0:4:\n  secret 3\n2",
+    );
+    shell.check("ottla queue retry q; ottla consume q --from 5 --until end", "Jobs sent again: 3.\n1\n4\n3");
+    shell.check(&format!("{WORK} -- false; {}", until_letters(3)), "q\t0\t3\t0");
+    shell.check("ottla queue discard q --all", "ottla: nothing was changed\n  Give up [..]\n[exit 6]");
+    shell.check(
+        "ottla queue discard q --all -y; ottla queue dead-letters q",
+        "Letters discarded: 3.\nThe queue has no open dead letters.",
+    );
+    shell.check("ottla doctor | grep -c 'dead letters'", "0\n[exit 1]");
+    assert!(broker.broker().conditions().cases("queue-dead-letters").is_empty());
+}
+
+#[test]
+fn old_letters_are_only_counted_and_their_mark_never_expires() {
+    let (broker, shell) = start(&["offsets.retention.check.interval.ms=100", "offsets.retention.minutes=1"]);
+    let headers = ["group=q", "topic=q", "partition=0", "offset=0"].map(|it| it.split_once('=').unwrap());
+    let headers = headers
+        .map(|(name, value)| format!(r#"{{"name":"__dlq.errors.{name}","value":"{value}"}}"#))
+        .join(",");
+    let letter = format!(r#"{{"timestamp":1000,"value":"a","headers":[{headers}]}}"#);
+    shell.check(&format!("for i in 1 2; do echo '{letter}'; done | ottla produce dlq.q --json -q"), "");
+    shell.check("ottla doctor >out; echo $?; grep -c 'older than a day' out", "0\n1");
+    assert_eq!(broker.broker().conditions().cases("queue-old-letters")[0].detail, "open letters: 2");
+
+    // A client's commit replaces the broker's row. Both groups get a commit from 1970.
+    let (store, topic) =
+        (broker.broker().storage().groups(), broker.broker().topics().named("dlq.q").unwrap().clone());
+    for group in ["ottla-resend.q", "ordinary"] {
+        shell.check(&format!("ottla group reset-offsets {group} -t dlq.q --to 1 -y &>/dev/null"), "");
+        let mut rows = ottla_client::block_on(store.read_offsets(group, vec![topic.offset_key(0)])).unwrap();
+        rows.iter_mut().for_each(|row| row.committed_at.0 = 0);
+        ottla_client::block_on(store.commit_offsets(group, rows)).unwrap();
+    }
+    shell
+        .check("eventually '! ottla group list | grep ordinary'; ottla queue retry q", "Jobs sent again: 1.");
+}
+
+#[test]
+fn a_paused_queue_delivers_nothing_until_it_is_resumed() {
+    let (broker, shell) = start(&[]);
+    shell.check("ottla queue pause q; echo a | ottla produce q -q", "Paused queue q.");
+    shell.check(LIST, "q\tpaused\t0\t1\t0\t0");
+    shell.check(&format!("{WORK} -- cat; grep ^ottla log"), "q\t0\t0\t0\nottla: queue q is paused");
+    shell.check("ottla doctor >/dev/null; ottla apply --export | grep -c paused", "0\n[exit 1]");
+    assert_eq!(broker.broker().conditions().cases("queue-paused")[0].subject, "q");
+    let script = format!(
+        "ottla queue work q -- cat >done 2>log & eventually '{LIST} | cut -f3 | grep 1'; sleep 1; cat done
+         ottla queue resume q; eventually 'grep a done'; kill $!; wait $!; cat done"
+    );
+    shell.check(&script, "Resumed queue q.\na");
+    shell.check("ottla queue pause missing", "ottla: there is no queue missing\n  [..]\n[exit 8]");
+}
+
+#[test]
+fn a_purge_spares_running_jobs_and_other_groups() {
+    let (_broker, shell) = start(&[]);
+    shell.check("ottla queue create audit -t q >/dev/null; seq 5 | ottla produce q -q", "");
+    shell.check(
+        "ottla queue purge q",
+        "ottla: nothing was changed\n  Skip all [..] Unfinished jobs: 5. Confirm with --yes.\n[exit 6]",
+    );
+    let protect = |value| format!("ottla config set -t q deletion.protection.enable={value} >/dev/null");
+    shell.check(
+        &format!("{}; ottla queue purge q -y", protect(true)),
+        "ottla: topic 'q' is protected [..]\n[exit 1]",
+    );
+    let script = format!(
+        "{}; {WORK} -- sh -c 'cat >> started; until [ -e go ]; do sleep 0.05; done' & eventually 'grep 1 started'
+         ottla queue purge q -y; echo 6 | ottla produce q -q; touch go; wait $!; fold -w1 started",
+        protect(false)
+    );
+    shell.check(&script, "Jobs purged: 4.\nq\t2\t0\t0\n1\n6");
+    shell.check(LIST, "audit\tno workers\t0\t6\t0\t0\nq\tno workers\t0\t0\t0\t0");
+}
+
+#[test]
+fn a_deletion_keeps_what_others_need_and_follows_protection() {
+    let (_broker, shell) = start(&[]);
+    let topics = "ottla topic list -o plain | cut -f1 | xargs";
+    shell.check("ottla queue create audit -t q --set errors.deadletterqueue.topic.name=dlq.q >/dev/null", "");
+    shell.check(
+        "ottla queue delete audit -y",
+        "Kept topic q, because it has another name than the queue.\n\
+         Kept topic dlq.q, because it takes the dead letters of another group.\nDeleted queue audit.",
+    );
+    shell.check("echo a | ottla produce q -q; ottla consume q -g reader --from beginning -n 1", "a");
+    shell.check(
+        "ottla queue delete q",
+        "ottla: nothing was changed\n  Delete queue q, [..]: dlq.q? Unfinished jobs: 1. Open dead letters: 0. [..]\n[exit 6]",
+    );
+    shell.check("ottla group delete reader -y >/dev/null; ottla config set -t q deletion.protection.enable=true >/dev/null", "");
+    shell.check(&format!("ottla queue delete q -y; {topics}"), "ottla: topic 'q' is protected [..]\ndlq.q q");
+    let script = "ottla config unset -t q deletion.protection.enable >/dev/null; ottla queue work q -- cat >done 2>log &
+        eventually 'grep a done'; ottla queue delete q -y; kill $!; wait $!";
+    shell.check(script, "ottla: the queue has workers; stop them first");
+    shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q, dlq.q.");
+    shell.check(&format!("{topics}; ottla queue list; ottla apply --export"), "\nThere are no queues.");
+}
+
+#[test]
+fn each_change_needs_its_permission() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let (_broker, shell) = start(&[authorizer, "allow.everyone.if.no.acl.found=true"]);
+    let acl = "ottla acl add --user ANONYMOUS";
+    shell.check(&format!("{acl} --cluster --operation alter >/dev/null"), "");
+    shell.check(
+        &format!("{acl} --topic dlq.q --operation read >/dev/null; ottla queue delete q -y"),
+        "ottla: [..]Delete on [..]dlq.q[..]\n  [..]\n[exit 7]",
+    );
+    shell.check(&format!("{acl} --group q --operation read >/dev/null; {LETTERS}"), "");
+    for command in ["purge q -y", "delete q -y", "discard q 0:0", "pause q"] {
+        shell.check(&format!("ottla queue {command} &>/dev/null"), "[exit 7]");
+    }
+}
+
+#[test]
+fn in_a_cluster_the_commands_reach_all_partitions() {
+    let site = Server::builder().temporary().brokers(3).start_blocking().unwrap();
+    let shell = prepare(site.bootstrap(), "-p 6");
+    let fill = "for p in {0..5}; do echo $p | ottla produce q -q -p $p; done";
+    shell.check(&format!("ottla topic add-partitions dlq.q 5 >/dev/null; {fill}"), "");
+    shell.check(&format!("ottla queue work q -- false 2>log & {}; kill $!; wait $!", until_letters(6)), "");
+    shell.check(&format!("{LETTERS} | grep -c 'exit code 1'"), "6");
+    shell.check(
+        "ottla queue retry q 1:0 4:0; ottla queue discard q --all -y",
+        "Jobs sent again: 2.\nLetters discarded: 4.",
+    );
+    shell.check(&format!("{fill}; ottla queue purge q -y"), "Jobs purged: 8.");
+    shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q, dlq.q.");
+}

@@ -1,0 +1,116 @@
+//! Counts the open dead letters of each queue. A count continues the last one, unless the mark has changed.
+
+use std::{
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+};
+
+use ottla_lean::SortedMap;
+use ottla_records::{Record, TimestampMs};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    context::{Delivery, Tally},
+    copies,
+    letter::Letter,
+    marks::Mark,
+    resend::ResendError,
+};
+use crate::{Topic, read::Isolation};
+
+/// The open letters of a queue in some partitions of its dead-letter topic. Its JSON passes between programs.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub struct OpenLetters {
+    pub letters: u64,
+    /// How many partitions are counted to their end, and how many the topic has.
+    pub counted_partitions: usize,
+    pub partitions: usize,
+    /// The time of the newest letter.
+    #[serde(skip)]
+    pub(crate) newest: Option<TimestampMs>,
+    /// Whether a partition of this broker is not counted to its end.
+    #[serde(skip)]
+    pub(crate) is_partial: bool,
+}
+
+impl OpenLetters {
+    /// Adds the part of another broker.
+    pub fn add(&mut self, other: Self) {
+        self.letters = self.letters.saturating_add(other.letters);
+        self.counted_partitions = self.counted_partitions.saturating_add(other.counted_partitions);
+        self.partitions = self.partitions.max(other.partitions);
+    }
+
+    /// `None` unless all partitions are counted.
+    pub fn total(&self) -> Option<u64> {
+        (self.counted_partitions == self.partitions).then_some(self.letters)
+    }
+}
+
+/// The open letters of all queues with a dead-letter topic, in the partitions that this broker leads. It returns by the deadline.
+pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> SortedMap<Arc<str>, OpenLetters> {
+    let (settings, topics) = (&delivery.env.live_settings, delivery.catalog.topics());
+    let mut counts = SortedMap::new();
+    for group in settings.groups_with_settings() {
+        let Some(name) = settings.queue_settings(&group).dead_letters else { continue };
+        let count = match topics.named(&name) {
+            Some(topic) => delivery.count_letters(&group, topic, deadline).await,
+            None => OpenLetters::default(),
+        };
+        counts.insert(group, count);
+    }
+    delivery.tallies.lock().retain(|(group, _), _| counts.get(group).is_some_and(|it| it.partitions > 0));
+    counts
+}
+
+impl Delivery {
+    async fn count_letters(&self, group: &Arc<str>, topic: &Topic, deadline: Instant) -> OpenLetters {
+        let mut count = OpenLetters { partitions: topic.partitions.len(), ..OpenLetters::default() };
+        let led = Vec::from_iter(
+            topic.partitions.iter().filter(|log| self.env.ownership.leads(log)).map(|log| log.bounds()),
+        );
+        // Most queues have no letters, and need no call to the store.
+        if led.iter().all(|it| it.high_watermark.0 >= 0 && it.log_start == it.high_watermark) {
+            return OpenLetters { counted_partitions: led.len(), ..count };
+        }
+        let marks = timeout_at(deadline, self.marks(group, topic)).await;
+        for mark in marks.into_iter().flatten().flatten() {
+            let key = (group.clone(), topic.partitions[mark.partition].id());
+            let mark_hash =
+                BuildHasherDefault::<DefaultHasher>::default().hash_one((mark.offsets.start, &mark.handled));
+            let known = self.tallies.lock().get(&key).copied();
+            let mut tally = known
+                .filter(|it| it.mark_hash == mark_hash && it.next <= mark.offsets.end)
+                .unwrap_or(Tally { mark_hash, next: mark.offsets.start, letters: 0, newest: None });
+            // The tally shows whether this has reached the end.
+            let _ = timeout_at(deadline, self.extend(&mut tally, group, topic, &mark)).await;
+            self.tallies.lock().insert(key, tally);
+            count.letters += tally.letters;
+            count.newest = count.newest.max(tally.newest);
+            count.counted_partitions += usize::from(tally.next >= mark.offsets.end);
+        }
+        OpenLetters { is_partial: count.counted_partitions < led.len(), ..count }
+    }
+
+    async fn extend(
+        &self,
+        tally: &mut Tally,
+        group: &Arc<str>,
+        topic: &Topic,
+        mark: &Mark,
+    ) -> Result<(), ResendError> {
+        while tally.next < mark.offsets.end {
+            let (group, open) = (group.clone(), mark.clone());
+            let time = move |it: &Record<'_>| {
+                Some(Letter::parse(it, &group).filter(|it| open.is_open(it.offset))?.time)
+            };
+            let request = copies::step(tally.next..mark.offsets.end, Isolation::Committed);
+            let page = self.reader.read(&topic.partitions[mark.partition], request, time).await?;
+            tally.letters += page.items.len() as u64;
+            tally.newest = tally.newest.max(page.items.into_iter().max());
+            tally.next = page.unreadable.map_or(page.next, |it| it.offsets.end).0;
+        }
+        Ok(())
+    }
+}

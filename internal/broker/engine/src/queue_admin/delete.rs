@@ -1,0 +1,127 @@
+//! Deletes a queue: its group, the group's settings, and the topics that nothing else needs.
+//!
+//! The group goes last, so a second request completes a failed one.
+
+use std::sync::Arc;
+
+use ottla_lean::boxed;
+use ottla_security::{CLUSTER, Operation, ResourceKind};
+use serde::Serialize;
+
+use super::{Check, QueueAdminError, check_protection, sources, unavailable};
+use crate::{
+    Broker, Requester, Topic, begin_deleting_topics,
+    groups::{GroupDescription, Groups},
+    internal::MARK_PREFIX,
+    lag::{self, Measured},
+    settings::{OwnGroupSettings, SettingChanges},
+};
+
+/// A topic of a queue. Its JSON passes between programs.
+#[derive(Debug, Serialize)]
+pub struct Part {
+    pub topic: Arc<str>,
+    /// Why the topic stays. `None` if it goes with the queue.
+    pub kept_because: Option<&'static str>,
+}
+
+/// Tells what a deletion would do with each topic, or why it would fail. Only the queue's coordinator can answer.
+#[boxed(?Send)]
+pub async fn deletion_plan(
+    broker: &Broker,
+    groups: &Groups,
+    queue: &str,
+    check: Check<'_>,
+) -> Result<Vec<Part>, QueueAdminError> {
+    let require = |operation, kind, name: &str| check(operation, kind, name).map_err(QueueAdminError::Denied);
+    require(Operation::Delete, ResourceKind::Group, queue)?;
+    match groups.describe(queue).await.map_err(unavailable)? {
+        Some(GroupDescription::Share(group)) if group.members.is_empty() => {}
+        Some(GroupDescription::Share(_)) => {
+            return Err(QueueAdminError::Refused("the queue has workers; stop them first".into()));
+        }
+        _ => return Err(QueueAdminError::NotFound),
+    }
+    let (_, mut topics) = sources(broker, queue).await?;
+    if broker.live_settings().group_settings(queue) != OwnGroupSettings::default() {
+        require(Operation::AlterConfigs, ResourceKind::Group, queue)?;
+    }
+    let letters = broker.live_settings().queue_settings(queue).dead_letters;
+    let letter_topic = letters.as_ref().and_then(|name| broker.topics().named(name).cloned());
+    topics.extend(letter_topic.filter(|letters| topics.iter().all(|it| it.id != letters.id)));
+    let (readers, mut parts) = (lag::measure(broker, groups, None).await.map_err(unavailable)?, Vec::new());
+    for topic in topics {
+        require(Operation::Describe, ResourceKind::Topic, &topic.name)?;
+        let is_own = *topic.name == *queue || Some(&topic.name) == letters.as_ref();
+        let kept_because = match is_own {
+            true => other_use(broker, &readers, queue, &topic),
+            false => Some("it has another name than the queue"),
+        };
+        if kept_because.is_none() {
+            require(Operation::Delete, ResourceKind::Topic, &topic.name).or_else(|denied| {
+                require(Operation::Delete, ResourceKind::Cluster, CLUSTER).or(Err(denied))
+            })?;
+            check_protection(broker, &topic)?;
+        }
+        parts.push(Part { topic: topic.name.clone(), kept_because });
+    }
+    Ok(parts)
+}
+
+/// Follows the [plan](deletion_plan), but deletes only the topics in `agreed`. `audit` gets each change and its object.
+#[boxed(?Send)]
+pub async fn delete(
+    broker: &Broker,
+    groups: &Groups,
+    queue: &str,
+    agreed: &[String],
+    check: Check<'_>,
+    requester: Requester,
+    audit: &dyn Fn(&str, &str),
+) -> Result<Vec<Part>, QueueAdminError> {
+    let mut parts = deletion_plan(broker, groups, queue, check).await?;
+    for part in parts.iter_mut().filter(|it| it.kept_because.is_none()) {
+        if agreed.iter().all(|name| **name != *part.topic) {
+            part.kept_because = Some("the request does not name it");
+        } else if let Some(id) = broker.topics().named(&part.topic).map(|it| it.id) {
+            let begun = begin_deleting_topics(broker.controller(), requester.clone(), vec![id]).await;
+            begun.outcomes().await.remove(0).map_err(unavailable)?;
+            audit("deleted a topic", &part.topic);
+        }
+    }
+    let letters = broker.live_settings().queue_settings(queue).dead_letters;
+    if letters.is_none_or(|name| broker.topics().named(&name).is_none()) {
+        broker.controller().waiting.cancel_letters(queue).await.map_err(unavailable)?;
+    }
+    let reset = SettingChanges::All(Vec::new());
+    broker.controller().alter_group(queue, reset, false).await.map_err(unavailable)?;
+    groups.delete(queue).await.map_err(unavailable)?;
+    audit("deleted a group", queue);
+    Ok(parts)
+}
+
+/// Why something other than the queue needs a topic, if it does.
+fn other_use(broker: &Broker, readers: &Measured, queue: &str, topic: &Topic) -> Option<&'static str> {
+    let (topics, settings, name) = (broker.topics(), broker.live_settings(), Some(&topic.name));
+    let mut others = readers
+        .groups
+        .iter()
+        .filter(|it| *it.overview.id != *queue && !it.overview.id.starts_with(MARK_PREFIX));
+    let sends_letters =
+        |group: &Arc<str>| **group != *queue && settings.queue_settings(group).dead_letters.as_ref() == name;
+    if others.any(|group| group.topics.iter().any(|it| it.name == topic.name)) {
+        Some("another group reads it")
+    } else if readers.is_incomplete {
+        Some("there are too many groups to tell whether another one reads it")
+    } else if settings.groups_with_settings().iter().any(sends_letters) {
+        Some("it takes the dead letters of another group")
+    } else if topic.settings.schedule_target.is_some()
+        || topics.all().any(|it| it.settings.schedule_target.as_ref() == name)
+    {
+        Some("a schedule uses it")
+    } else if topic.is_internal || topic.is_view() || topics.view_of(topic).is_some() {
+        Some("it is an ordered topic, a view, or an internal topic")
+    } else {
+        None
+    }
+}

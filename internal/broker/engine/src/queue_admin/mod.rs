@@ -1,0 +1,50 @@
+//! Purges and deletes queues. HTTP and the command line share these rules.
+
+mod delete;
+mod purge;
+
+use std::{fmt::Display, sync::Arc};
+
+use ottla_security::{Operation, ResourceKind};
+use thiserror::Error;
+
+pub use self::{
+    delete::{Part, delete, deletion_plan},
+    purge::{Purged, purge},
+};
+use crate::{Broker, Topic, queues::Progress};
+
+/// Checks a permission of the user. The error is the message for the user.
+pub type Check<'a> = &'a dyn Fn(Operation, ResourceKind, &str) -> Result<(), String>;
+
+#[derive(Debug, Error)]
+pub enum QueueAdminError {
+    #[error("{0}")]
+    Denied(String),
+    #[error("there is no such queue")]
+    NotFound,
+    /// The operator must change something first.
+    #[error("{0}")]
+    Refused(String),
+    /// The same request can succeed later.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+fn unavailable(error: impl Display) -> QueueAdminError {
+    QueueAdminError::Unavailable(error.to_string())
+}
+
+/// The partitions that a queue has begun, and their topics. It first reads the changes of other brokers, because one of them may
+/// just have protected a topic.
+async fn sources(broker: &Broker, queue: &str) -> Result<(Vec<Progress>, Vec<Arc<Topic>>), QueueAdminError> {
+    broker.controller().catch_up().await.map_err(unavailable)?;
+    let progress = broker.queues().progress(queue).await.map_err(unavailable)?;
+    let mut topics = Vec::from_iter(progress.iter().map(|it| it.topic.clone()));
+    topics.dedup_by_key(|it| it.id);
+    Ok((progress, topics))
+}
+
+fn check_protection(broker: &Broker, topic: &Topic) -> Result<(), QueueAdminError> {
+    broker.topics().check_deletion_protection(topic).map_err(|it| QueueAdminError::Refused(it.to_string()))
+}

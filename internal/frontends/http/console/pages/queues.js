@@ -1,0 +1,116 @@
+// The list of queues with their actions, and the dead letters of the chosen one.
+
+import { call, path } from "../lib/api.js";
+import { count, lagCount, plural } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
+import { refresh } from "../lib/poll.js";
+import { h, html, useEffect, useState } from "../lib/preact.js";
+import { useQueryState } from "../lib/route.js";
+import { closeButton, DialogForm, useDialog } from "../widgets/dialog.js";
+import { command, Empty, Heading, problem } from "../widgets/page.js";
+import { confirming, rowButton, withActions } from "../widgets/section.js";
+import { PagedTable } from "../widgets/table.js";
+import { DeadLetters } from "./dead-letters.js";
+
+export function QueuesPage() {
+  const dialog = useDialog();
+  const may = useMay("GROUP");
+  const [chosen, choose] = useQueryState("queue", "");
+  const [notice, setNotice] = useState(/** @type {Children} */ (null));
+
+  /** @param {Queue} queue */
+  const toggling = (queue) => () => {
+    setNotice(null);
+    call("POST", `${path`groups/${queue.id}`}/${queue.paused ? "resume" : "pause"}`, {}).then(refresh, (error) =>
+      setNotice(problem(error.message)),
+    );
+  };
+  /** @param {Queue} queue */
+  const purging = ({ id }) =>
+    confirming(dialog, {
+      title: `Purge ${id}?`,
+      text: "The queue skips all jobs that are not running. Other groups of its topic still get them.",
+      submit: "Purge",
+      action: async () => setNotice(purgeNotice(await call("POST", path`groups/${id}/purge`, {}))),
+    });
+  /** @param {Queue} queue */
+  const deleting =
+    ({ id }) =>
+    () =>
+      dialog.open(`Delete ${id}?`, h(DeleteQueue, { id, onDeleted: () => id === chosen && choose("") }));
+  /** @param {Queue} it */
+  const buttons = (it) => html`
+    ${may("ALTER_CONFIGS") && rowButton(it.paused ? "Resume" : "Pause", it.id, toggling(it))}
+    ${may("DELETE") && [rowButton("Purge", it.id, purging(it)), rowButton("Delete", it.id, deleting(it))]}`;
+
+  return html`
+    <${Heading} title="Queues" />
+    ${notice}
+    <${PagedTable} url="queues" layout=${withActions(layout(choose), buttons)} searchLabel="Search queues">
+      <${Empty} title="No queues yet">
+        <p>A queue gives each job to one worker, retries failed jobs, and keeps those that never succeed.</p>
+        ${command("ottla queue create NAME")}
+      <//>
+    <//>
+    ${chosen && h(DeadLetters, { key: chosen, group: chosen, title: `Dead letters of ${chosen}` })}
+    ${dialog.view}`;
+}
+
+/**
+ * @param {(queue: string) => void} choose
+ * @returns {import("../widgets/table.js").Layout<Queue>}
+ */
+const layout = (choose) => ({
+  label: "Queues",
+  key: (it) => it.id,
+  columns: [
+    { title: "Name", sort: "id", kind: "name", cell: ({ id }) => html`<a href=${path`#/groups/${id}`}>${id}</a>` },
+    {
+      title: "State",
+      cell: (it) => html`<span class="badge ${it.paused ? "" : "good"}">${it.paused ? "Paused" : "Active"}</span>`,
+    },
+    { title: "Members", kind: "number", cell: (it) => count(it.members) },
+    { title: "Backlog", sort: "lag", kind: "number", cell: (it) => lagCount(it, true) },
+    {
+      title: "Dead letters",
+      sort: "dead_letters",
+      kind: "number",
+      cell: (it) =>
+        it.dead_letter_topic === null
+          ? "not kept"
+          : html`${count(it.dead_letters)} ${rowButton("Show", `dead letters of ${it.id}`, () => choose(it.id))}`,
+    },
+  ],
+});
+
+/** @param {{purged: number, other_partitions: number}} result */
+const purgeNotice = ({ purged, other_partitions }) => html`
+  <p class="notice ${other_partitions ? "warning" : "good"}" role="status">
+    ${`The queue has skipped ${plural(purged, "job")}.`}
+    ${other_partitions > 0 && ` The jobs in ${plural(other_partitions, "partition")} are left. Try again.`}
+  </p>`;
+
+/**
+ * Shows which topics would go with the queue, and deletes only those.
+ * @param {{id: string, onDeleted: () => void}} props
+ */
+function DeleteQueue({ id, onDeleted }) {
+  const url = path`groups/${id}/delete-queue`;
+  const [plan, setPlan] = useState(/** @type {QueueTopics | Error | null} */ (null));
+  useEffect(() => void call("POST", url, { dry_run: true }).then(setPlan, setPlan), [url]);
+  if (!plan || plan instanceof Error) {
+    const state = plan ? problem(plan.message) : html`<p class="loading">Loading…</p>`;
+    return html`<div class="stack">${state}<div class="row end">${closeButton("Close")}</div></div>`;
+  }
+  const topics = plan.topics.filter((it) => it.kept_because === null).map((it) => it.topic);
+  const lines = plan.topics.map(({ topic, kept_because }) =>
+    kept_because === null
+      ? html`<p><b>The topic ${topic} is deleted too, with all its messages.</b></p>`
+      : html`<p>The topic ${topic} stays, because ${kept_because}.</p>`,
+  );
+  return html`
+    <${DialogForm} submit="Delete" danger action=${() => call("POST", url, { topics }).then(onDeleted).finally(refresh)}>
+      <p>The queue loses its settings and its unfinished jobs.</p>
+      ${lines}
+    <//>`;
+}

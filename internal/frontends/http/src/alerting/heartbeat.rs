@@ -1,0 +1,47 @@
+//! Calls `alert.heartbeat.url` every minute while the broker serves.
+
+use std::{
+    rc::{Rc, Weak},
+    time::Duration,
+};
+
+use ottla_storage::conditions::Case;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::{
+    alerts::{Alerts, Receiver, Refusal, accepted},
+    causes::HEARTBEAT_FAILS,
+    services::Services,
+    status,
+};
+
+const INTERVAL: Duration = Duration::from_secs(60);
+/// A single lost call is no fault.
+const FAILURES_MIN: u32 = 3;
+
+pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
+    let Some(receiver) = &alerts.config.heartbeat else { return };
+    let (mut ticks, mut failures) = (interval(INTERVAL), 0_u32);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(running) = services.upgrade() else { return };
+        if status::check_threads(&running).await.and(status::check_cluster(&running)).is_err() {
+            continue;
+        }
+        let conditions = running.broker().conditions().clone();
+        drop(running);
+        let failure = call(receiver).await.err();
+        failures = if failure.is_some() { failures.saturating_add(1) } else { 0 };
+        let case = failure.filter(|_| failures >= FAILURES_MIN).map(|(why, _)| Case::of_broker(&why));
+        conditions.set(&HEARTBEAT_FAILS, Vec::from_iter(case));
+    }
+}
+
+pub(super) async fn call(Receiver { client, url }: &Receiver) -> Result<(), Refusal> {
+    // Healthchecks answers a wrong id with status 200.
+    match accepted(client.fetch(url).await)?.starts_with(b"OK (not found)") {
+        true => Err(("the service does not know this check".into(), None)),
+        false => Ok(()),
+    }
+}

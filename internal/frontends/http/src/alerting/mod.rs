@@ -1,0 +1,45 @@
+//! The tasks that call the URLs of [alerts](crate::alerts).
+//!
+//! | module | contents |
+//! |---|---|
+//! | `rounds` | collects the faults of all brokers, and sends what is due |
+//! | `heartbeat` | shows that the broker is alive |
+//!
+//! No task keeps the services while it waits for a receiver, so one that hangs does not delay a stop.
+
+mod heartbeat;
+mod rounds;
+
+use std::rc::Rc;
+
+use ottla_engine::operator::receive_alert_tests;
+use ottla_lean::task::spawn_local;
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
+
+pub(crate) use self::rounds::answer_sender;
+use crate::{
+    alerts::{Alerts, HEARTBEAT_URL, Refusal, URL},
+    services::Services,
+};
+
+pub(crate) fn start(services: &Rc<Services>) {
+    let alerts = &services.alerts;
+    if alerts.config.is_on() {
+        spawn_local(answer_tests(alerts.clone(), receive_alert_tests(services.broker().operator())));
+        spawn_local(rounds::run(Rc::downgrade(services), alerts.clone()));
+        spawn_local(heartbeat::run(Rc::downgrade(services), alerts.clone()));
+    }
+}
+
+async fn answer_tests(alerts: Rc<Alerts>, mut tests: mpsc::Receiver<oneshot::Sender<Value>>) {
+    let config = &alerts.config;
+    let outcome = |setting: &str, result: Result<(), Refusal>| json!({ "setting": setting, "error": result.err().map(|it| it.0) });
+    while let Some(answer) = tests.recv().await {
+        let (alert, heartbeat) = tokio::join!(
+            async { Some(outcome(URL, rounds::post(config.receiver.as_ref()?, config, &[]).await)) },
+            async { Some(outcome(HEARTBEAT_URL, heartbeat::call(config.heartbeat.as_ref()?).await)) },
+        );
+        let _ = answer.send(alert.into_iter().chain(heartbeat).collect());
+    }
+}

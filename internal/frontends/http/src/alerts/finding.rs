@@ -1,0 +1,42 @@
+//! The faults that a broker reports to the sender of alerts. Brokers of different versions exchange these types.
+
+use serde::{Deserialize, Serialize};
+
+/// One case of a condition.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub(crate) struct Finding {
+    pub(crate) code: String,
+    /// Otherwise it is a warning.
+    pub(crate) is_problem: bool,
+    pub(crate) what: String,
+    pub(crate) why: String,
+    pub(crate) fix: String,
+    pub(crate) subject: String,
+    pub(crate) detail: String,
+    pub(crate) command: Option<String>,
+    /// `None` outside a cluster.
+    pub(crate) broker: Option<i32>,
+    /// If this is above 0, the finding stands for so many cases that have no finding of their own.
+    pub(crate) folded: usize,
+}
+
+/// The faults of one broker, or of several.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    pub(crate) findings: Vec<Finding>,
+    /// The codes that may have further cases.
+    pub(crate) unknown_codes: Vec<String>,
+    /// The brokers that have not answered.
+    #[serde(skip)]
+    pub(crate) silent_brokers: Vec<i32>,
+}
+
+impl Report {
+    /// Whether the absence of a finding shows that it has ended.
+    pub(crate) fn covers(&self, finding: &Finding) -> bool {
+        !self.unknown_codes.contains(&finding.code)
+            && finding.broker.is_none_or(|it| !self.silent_brokers.contains(&it))
+    }
+}

@@ -1,0 +1,49 @@
+//! The state of alerts that the tasks and the answers to other brokers share.
+
+use std::{
+    cell::{Cell, RefCell},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{config::AlertConfig, ledger::Ledger};
+
+/// How long a broker of a cluster waits for a question of the sender before it becomes the sender, and what each broker with a
+/// lower id adds to that.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+const SILENCE_PER_BROKER: Duration = Duration::from_secs(20);
+/// Both times for a broker that is out of touch. The sender probably works, but cannot ask it.
+const SILENCE_OUT_OF_TOUCH: Duration = Duration::from_secs(300);
+
+pub(crate) struct Alerts {
+    pub(crate) config: AlertConfig,
+    pub(crate) ledger: RefCell<Ledger>,
+    /// When the sender last asked this broker. `None` while this broker is the sender.
+    asked_at: Cell<Option<Instant>>,
+}
+
+impl Alerts {
+    pub(crate) fn new(config: AlertConfig) -> Self {
+        Self { config, ledger: RefCell::default(), asked_at: Cell::new(Some(Instant::now())) }
+    }
+
+    /// Whether this broker of a cluster sends the alerts now. `rank` is the number of brokers with a lower id.
+    pub(crate) fn takes_turn(&self, rank: u32, is_in_touch: bool) -> bool {
+        let wait = if is_in_touch {
+            SILENCE_MAX + SILENCE_PER_BROKER * rank
+        } else {
+            SILENCE_OUT_OF_TOUCH * (rank + 1)
+        };
+        self.asked_at.update(|at| at.filter(|at| at.elapsed() < wait));
+        self.asked_at.get().is_none()
+    }
+
+    /// Takes over the ledger of the sender. Of two senders, the one with the lower id stays.
+    pub(crate) fn follow(&self, ledger: Ledger, sender_has_lower_id: bool) {
+        if self.asked_at.get().is_some() || sender_has_lower_id {
+            self.asked_at.set(Some(Instant::now()));
+            self.ledger.replace(ledger);
+        }
+    }
+}

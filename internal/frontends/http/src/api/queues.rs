@@ -1,0 +1,174 @@
+//! Lists, pauses, resumes, purges and deletes queues.
+
+use hyper::StatusCode;
+use ottla_engine::{
+    delivery::{OpenLetters, count_open_letters},
+    groups::GroupDescription,
+    lag::{GroupLag, Total, UNKNOWN_STATE},
+    queue_admin::{self, Purged, QueueAdminError},
+    rules::{Operation, ResourceKind},
+    settings::{DELIVERY_PAUSED, SettingChange, SettingChanges},
+};
+use ottla_lean::SortedMap;
+use ottla_storage::GroupKind;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::{complete, done, groups::check_coordinates, ranked};
+use crate::{
+    cluster::{PATIENCE, other_nodes},
+    forward,
+    lag::with_lag,
+    reply::{Answer, Error, Reply},
+    request::{Request, parse_json},
+};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Deletion {
+    /// The topics that may go with the queue.
+    #[serde(default)]
+    topics: Vec<String>,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+pub(crate) async fn list(request: Request) -> Answer {
+    let (broker, query) = (request.broker(), &request.query);
+    let asking = forward::parts::<Vec<(String, OpenLetters)>>(&request);
+    let mut letters = count_open_letters(broker.delivery(), Instant::now() + PATIENCE / 2).await;
+    letters.retain(|group, _| request.sees(ResourceKind::Group, group));
+    if request.is_part() {
+        return Reply::of(&Vec::from_iter(letters));
+    }
+    let (survey, others) = tokio::join!(request.services.survey(), asking);
+    if let Some(error) = &survey.lag.error {
+        return Err(error.clone().into());
+    }
+    let mut letters =
+        SortedMap::from_iter(letters.into_iter().map(|(group, count)| (group.to_string(), count)));
+    for (group, count) in others.parts.into_iter().flat_map(|(_, part)| part) {
+        letters.entry(group).or_default().add(count);
+    }
+    let open_letters = |it: &GroupLag| letters.get(&*it.overview.id)?.total();
+    let total = |it: &GroupLag| Total::of_topics(&it.topics, &|name| request.sees(ResourceKind::Topic, name));
+    let sort = query.choice("sort", &["id", "lag", "dead_letters"])?;
+    let queues = survey.lag.groups.iter().enumerate().filter(|(_, GroupLag { overview: it, .. })| {
+        it.kind == GroupKind::Share && query.finds(&it.id) && request.sees(ResourceKind::Group, &it.id)
+    });
+    let ranks = queues.map(|(at, queue)| match sort {
+        "lag" => (total(queue).lag().unwrap_or(-1), "", at),
+        "dead_letters" => (open_letters(queue).map_or(-1, |it| it as i64), "", at),
+        _ => (0, "", at),
+    });
+    let listing = ranked(query, ranks.collect(), &|at| {
+        let queue @ GroupLag { overview, .. } = &survey.lag.groups[at];
+        let settings = broker.live_settings().queue_settings(&overview.id);
+        let item = json!({
+            "id": overview.id,
+            "members": (overview.state != UNKNOWN_STATE).then_some(overview.members),
+            "paused": settings.is_paused,
+            "dead_letter_topic": settings.dead_letters,
+            "dead_letters": open_letters(queue),
+        });
+        with_lag(&total(queue), item)
+    })?;
+    let mut missing = survey.missing();
+    missing.extend(&others.missing);
+    Ok(missing.reply(listing))
+}
+
+pub(crate) fn pause(request: Request) -> impl Future<Output = Answer> {
+    set_paused(request, SettingChange::Set("true".into()), "paused a queue")
+}
+
+pub(crate) fn resume(request: Request) -> impl Future<Output = Answer> {
+    set_paused(request, SettingChange::Reset, "resumed a queue")
+}
+
+async fn set_paused(request: Request, change: SettingChange, words: &'static str) -> Answer {
+    complete(Box::pin(async move {
+        let queue = &request.names[0];
+        request.check(Operation::AlterConfigs, ResourceKind::Group, queue)?;
+        check_coordinates(&request, queue)?;
+        if !matches!(request.services.groups.describe(queue).await?, Some(GroupDescription::Share(_))) {
+            return Err(QueueAdminError::NotFound.into());
+        }
+        let changes = SettingChanges::Some(vec![(DELIVERY_PAUSED.into(), change)]);
+        request.broker().controller().alter_group(queue, changes, false).await?;
+        request.audit(words, queue);
+        done()
+    }))
+    .await?
+}
+
+pub(crate) async fn purge(request: Request) -> Answer {
+    complete(Box::pin(async move {
+        let queue = &request.names[0];
+        if !request.body.is_empty() {
+            parse_json::<NoOptions>(&request.body)?;
+        }
+        let outcome = queue_admin::purge(request.broker(), queue, &checker(&request)).await;
+        match &outcome {
+            Ok(purged) if purged.purged_partitions > 0 => request.audit("purged a queue", queue),
+            Err(QueueAdminError::Unavailable(_)) => request.audit("may have purged a queue", queue),
+            _ => {}
+        }
+        let mut purged = outcome?;
+        if request.is_part() {
+            return Reply::of(&purged);
+        }
+        let others =
+            forward::parts_of::<Purged>(&request, &other_nodes(request.broker()), forward::WORK_PATIENCE)
+                .await;
+        for (_, part) in others.parts {
+            purged.jobs = purged.jobs.saturating_add(part.jobs);
+            purged.purged_partitions = purged.purged_partitions.saturating_add(part.purged_partitions);
+        }
+        request.services.renew_groups().await;
+        let left = purged.partitions.saturating_sub(purged.purged_partitions);
+        Ok(others.missing.reply(json!({ "purged": purged.jobs, "other_partitions": left })))
+    }))
+    .await?
+}
+
+pub(crate) async fn delete(request: Request) -> Answer {
+    complete(Box::pin(async move {
+        let (broker, groups, queue) = (request.broker(), &request.services.groups, &request.names[0]);
+        let (Deletion { topics, dry_run }, check) = (parse_json(&request.body)?, checker(&request));
+        check_coordinates(&request, queue)?;
+        let parts = if dry_run {
+            queue_admin::deletion_plan(broker, groups, queue, &check).await?
+        } else {
+            let audit = |change: &str, name: &str| request.audit(change, &name);
+            let parts =
+                queue_admin::delete(broker, groups, queue, &topics, &check, request.requester(), &audit)
+                    .await;
+            request.services.renew_groups().await;
+            parts?
+        };
+        Ok(Reply::json(&json!({ "topics": parts })))
+    }))
+    .await?
+}
+
+/// A body that asks for something, such as a dry run, must not purge anything.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NoOptions {}
+
+fn checker(request: &Request) -> impl Fn(Operation, ResourceKind, &str) -> Result<(), String> {
+    |operation, kind, name| request.check(operation, kind, name).map_err(|it| it.message)
+}
+
+impl From<QueueAdminError> for Error {
+    fn from(error: QueueAdminError) -> Self {
+        match error {
+            QueueAdminError::Denied(_) => Self::forbidden(error),
+            QueueAdminError::NotFound => Self::not_found(error),
+            QueueAdminError::Refused(_) => Self::new(StatusCode::CONFLICT, error),
+            QueueAdminError::Unavailable(_) => Self::unavailable(error),
+        }
+    }
+}

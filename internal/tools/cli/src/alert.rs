@@ -1,0 +1,55 @@
+//! `ottla alert`. The brokers send the alerts, and only their configuration has the URLs.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    operator,
+    table::{Table, row},
+    terminal,
+};
+
+/// The subcommands of `ottla alert`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Make each broker send a message to its alert.url, and call its alert.heartbeat.url
+    Test,
+}
+
+/// The outcome for one URL.
+#[derive(Deserialize)]
+struct Tested {
+    setting: String,
+    error: Option<String>,
+}
+
+pub async fn run(Command::Test: Command, context: &Context) -> Result {
+    let admin = &context.admin().await?;
+    let mut table = Table::new(&["broker", "setting"]);
+    for broker in operator::brokers(admin).await? {
+        let outcomes = operator::call(admin, broker, &json!("test_alerts")).await.map_err(|mut failure| {
+            failure.message = format!("broker {broker}: {}", failure.message);
+            match failure.exit {
+                Exit::NotFound => {
+                    failure.hint("Add the setting to the broker's configuration, and restart it.")
+                }
+                _ => failure,
+            }
+        });
+        let Some(outcomes) = context.check::<Vec<Tested>>(outcomes) else { continue };
+        if outcomes.iter().all(|it| it.setting != "alert.url") {
+            terminal::note(&format!("warning: broker {broker} has no alert.url, so it sends no messages."));
+        }
+        for Tested { setting, error } in outcomes {
+            match error {
+                Some(error) => {
+                    context.fail(Failure::other(format!("broker {broker} cannot use its {setting}: {error}")))
+                }
+                None => table.push(row![broker, setting]),
+            }
+        }
+    }
+    context.print_changes(&table, |row| format!("Broker {} has reached its {}.", row[0], row[1]))
+}

@@ -1,0 +1,141 @@
+//! `ottla queue pause`, `resume`, `purge` and `delete`. `ottla_engine::queue_admin` has the rules of the last two.
+
+use ottla_client::{Admin, admin::ConfigResource};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{describe, list};
+use crate::{
+    config,
+    context::Context,
+    failure::{Exit, Failure, Result},
+    lookup, operator,
+    table::{Table, row},
+    terminal::{self, Consent},
+};
+
+pub const PAUSED: &str = "share.delivery.paused";
+
+#[derive(Deserialize)]
+struct Purged {
+    jobs: usize,
+    purged_partitions: usize,
+    partitions: usize,
+}
+
+#[derive(Deserialize)]
+struct Part {
+    topic: String,
+    kept_because: Option<String>,
+}
+
+pub async fn set_paused(queue: &str, is_paused: bool, context: &Context) -> Result {
+    let (admin, group) = (&context.admin().await?, ConfigResource::group(queue));
+    lookup::queue(admin, queue).await?;
+    match is_paused {
+        true => config::change(admin, group, &[(PAUSED.into(), "true".into())], &[]).await?,
+        false => config::change(admin, group, &[], &[PAUSED.into()]).await?,
+    };
+    let verb = if is_paused { "Paused" } else { "Resumed" };
+    let table = Table::of(&["queue", "paused"], [row![queue, is_paused]]);
+    context.print_changes(&table, |row| format!("{verb} queue {}.", row[0]))
+}
+
+pub async fn purge(queue: &str, consent: Consent, context: &Context) -> Result {
+    let admin = &context.admin().await?;
+    lookup::queue(admin, queue).await?;
+    let brokers = operator::brokers(admin).await?;
+    consent.ask(&format!(
+        "Skip all jobs of queue {queue} that are not running?{}",
+        backlog(admin, &brokers, queue).await
+    ))?;
+    let (mut jobs, mut done, mut all, mut outcome) = (0_usize, 0_usize, None, Ok(()));
+    for broker in brokers {
+        let answer = operator::call(admin, broker, &json!({ "purge_queue": queue })).await;
+        outcome = outcome.and(answer.map(|it: Purged| {
+            (jobs, done) = (jobs.saturating_add(it.jobs), done.saturating_add(it.purged_partitions));
+            all = Some(it.partitions);
+        }));
+    }
+    // The failure of a broker without partitions does not matter.
+    if all.is_none_or(|all| done < all) {
+        context.fail(outcome.err().unwrap_or_else(|| {
+            Failure::new(Exit::Unreachable, "a partition has no leader, and is not purged")
+                .hint("Run the command again.")
+        }));
+        if done == 0 {
+            return Ok(());
+        }
+    }
+    let table = Table::of(&["queue", "purged"], [row![queue, jobs]]);
+    context.print_changes(&table, |row| format!("Jobs purged: {}.", row[1]))
+}
+
+pub async fn delete(queue: &str, consent: Consent, context: &Context) -> Result {
+    let admin = &context.admin().await?;
+    let brokers = operator::brokers(admin).await?;
+    let plan = match ask_coordinator(admin, &brokers, queue, None).await {
+        // The lookup knows similar names.
+        Err(failure) if failure.exit == Exit::NotFound => {
+            return lookup::queue(admin, queue).await.and(Err(failure));
+        }
+        plan => plan?,
+    };
+    let agreed = deleted(&plan);
+    let topics = match agreed.is_empty() {
+        true => String::new(),
+        false => format!(", and these topics with all their records: {}", agreed.join(", ")),
+    };
+    let letters = list::open_letters(admin, &brokers).await.get(queue).map(|it| shown(it.total()));
+    let letters = letters.map(|count| format!(" Open dead letters: {count}.")).unwrap_or_default();
+    consent
+        .ask(&format!("Delete queue {queue}{topics}?{}{letters}", backlog(admin, &brokers, queue).await))?;
+    let parts = ask_coordinator(admin, &brokers, queue, Some(&agreed)).await?;
+    let mut kept = Vec::new();
+    for Part { topic, kept_because } in &parts {
+        if let Some(why) = kept_because {
+            terminal::note(&format!("Kept topic {topic}, because {why}."));
+            kept.push(topic);
+        }
+    }
+    let table = Table::of(&["queue", "deleted_topics", "kept_topics"], [row![queue, deleted(&parts), kept]]);
+    context.print_changes(&table, |row| match deleted(&parts).is_empty() {
+        true => format!("Deleted queue {}.", row[0]),
+        false => format!("Deleted queue {}, and its topics: {}.", row[0], row[1].replace(',', ", ")),
+    })
+}
+
+fn deleted(parts: &[Part]) -> Vec<&str> {
+    parts.iter().filter(|it| it.kept_because.is_none()).map(|it| &*it.topic).collect()
+}
+
+/// The other brokers answer with null.
+async fn ask_coordinator(
+    admin: &Admin,
+    brokers: &[i32],
+    queue: &str,
+    agreed: Option<&[&str]>,
+) -> Result<Vec<Part>> {
+    let mut failure = None;
+    for broker in brokers {
+        match operator::call(admin, *broker, &json!({ "delete_queue": [queue, agreed] })).await {
+            Ok(Some(parts)) => return Ok(parts),
+            Ok(None) => {}
+            Err(error) if error.exit == Exit::Unreachable => failure = failure.or(Some(error)),
+            Err(error) => failure = Some(error),
+        }
+    }
+    Err(failure.unwrap_or_else(|| {
+        Failure::new(Exit::Unreachable, "the queue is moving to another broker; try again")
+    }))
+}
+
+/// A sentence for a question.
+async fn backlog(admin: &Admin, brokers: &[i32], queue: &str) -> String {
+    let description = describe::ask(admin, &mut brokers.to_vec(), queue).await;
+    format!(" Unfinished jobs: {}.", shown(description.ok().and_then(|it| it.total("unfinished"))))
+}
+
+fn shown(count: Option<impl ToString>) -> String {
+    count.map_or("unknown".into(), |it| it.to_string())
+}

@@ -1,0 +1,107 @@
+//! `ottla queue dead-letters`. Each broker lists the letters in the partitions that it leads.
+
+use clap::value_parser;
+use ottla_lean::LeanSort;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::waiting::time_cell;
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    lookup, operator,
+    table::{Format, Table, row},
+    terminal,
+};
+
+const COLUMNS: &[&str] = &["letter", "time", "job", "deliveries", "reason", "preview", "output"];
+
+/// The flags of `dead-letters`.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The queue
+    queue: String,
+    /// Show at most this many letters, the oldest first
+    #[arg(long, short = 'n', value_name = "N", default_value = "50", value_parser = value_parser!(u16).range(1..=1000))]
+    count: u16,
+}
+
+#[derive(Deserialize)]
+struct Part {
+    /// The number of partitions of the dead-letter topic, and of those that the broker leads.
+    partitions: usize,
+    led: usize,
+    letters: Vec<Value>,
+    more: bool,
+}
+
+pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
+    let admin = &context.admin().await?;
+    lookup::queue(admin, &queue).await?;
+    let (mut parts, mut outcome) = (Vec::<Part>::new(), Ok(()));
+    for broker in operator::brokers(admin).await? {
+        let part = operator::call(admin, broker, &json!({ "list_letters": [queue, count] })).await;
+        outcome = outcome.and(part.map(|it| parts.push(it)));
+    }
+    let covered = parts.iter().map(|it| it.led).fold(0, usize::saturating_add);
+    let is_complete = parts.first().is_some_and(|it| covered >= it.partitions);
+    if !is_complete {
+        let failure = outcome.err();
+        context.fail(failure.unwrap_or_else(|| {
+            Failure::new(Exit::Unreachable, "a partition of the dead-letter topic has no leader")
+        }));
+    }
+    let mut letters = Vec::from_iter(parts.iter().flat_map(|it| &it.letters));
+    letters.lean_sort_by_key(|it| (it["time"].as_i64(), it["offset"].as_i64()));
+    let has_more = letters.len() > count.into() || parts.iter().any(|it| it.more);
+    letters.truncate(count.into());
+    if letters.is_empty() && !is_complete {
+        return Ok(());
+    }
+    // People get the output below the table, where its lines fit.
+    let for_people = context.format == Format::Table;
+    let columns = if for_people { &COLUMNS[..COLUMNS.len() - 1] } else { COLUMNS };
+    let rows = letters.iter().map(|it| {
+        let source = &it["source"];
+        let job = format!(
+            "{}:{}:{}",
+            source["topic"].as_str().unwrap_or_default(),
+            source["partition"],
+            source["offset"]
+        );
+        let (time, reason) =
+            (time_cell(it["time"].as_i64(), context.format), it["error"].as_str().or(it["reason"].as_str()));
+        let mut cells = row![
+            name(it),
+            time,
+            job,
+            it["deliveries"].as_i64(),
+            reason,
+            it["preview"].as_str(),
+            it["output"].as_str()
+        ];
+        cells.truncate(columns.len());
+        cells
+    });
+    let empty = if has_more {
+        "The letters of other queues come first."
+    } else {
+        "The queue has no open dead letters."
+    };
+    context.print_or(&Table::of(columns, rows), empty)?;
+    for (letter, output) in
+        letters.iter().filter_map(|it| Some((name(it), it["output"].as_str().filter(|_| for_people)?)))
+    {
+        let lines = String::from_iter(output.lines().map(|line| format!("  {}\n", terminal::escaped(line))));
+        terminal::print(&format!("\nThe error output of {}:\n{lines}", terminal::escaped(&letter)))?;
+    }
+    if has_more {
+        terminal::note("There may be more letters. --count shows up to 1000.");
+    }
+    Ok(())
+}
+
+/// The name that `retry` and `discard` take.
+fn name(letter: &Value) -> String {
+    format!("{}:{}", letter["partition"], letter["offset"])
+}
