@@ -1,7 +1,7 @@
 //! `ottla queue list`, `pause`, `purge`, `delete`, and the commands for single dead letters.
 
 use ottla_server::Server;
-use ottla_testing_internal::TestBroker;
+use ottla_testing_internal::{TestBroker, eventually};
 
 use super::shell::Shell;
 
@@ -153,7 +153,7 @@ fn each_change_needs_its_permission() {
     shell.check(&format!("{acl} --cluster --operation alter >/dev/null"), "");
     shell.check(
         &format!("{acl} --topic dlq.q --operation read >/dev/null; ottla queue delete q -y"),
-        "ottla: [..]Delete on [..]dlq.q[..]\n  [..]\n[exit 7]",
+        "ottla: [..]DELETE on TOPIC dlq.q\n  [..]\n[exit 7]",
     );
     shell.check(&format!("{acl} --group q --operation read >/dev/null; {LETTERS}"), "");
     for command in ["purge q -y", "delete q -y", "discard q 0:0", "pause q"] {
@@ -175,4 +175,17 @@ fn in_a_cluster_the_commands_reach_all_partitions() {
     );
     shell.check(&format!("{fill}; ottla queue purge q -y"), "Jobs purged: 8.");
     shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q, dlq.q.");
+}
+
+#[test]
+fn a_deletion_cancels_the_letters_that_have_no_topic() {
+    let (broker, shell) = start(&[]);
+    shell.check(
+        &format!("ottla topic delete dlq.q -y >out; echo a | ottla produce q -q; {WORK} -- false"),
+        "q\t0\t1\t0",
+    );
+    let waiting = || ottla_client::block_on(broker.broker().delivery().waiting()).unwrap().len();
+    assert!(eventually(|| waiting() == 1));
+    shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q.");
+    assert_eq!(waiting(), 0);
 }

@@ -110,6 +110,10 @@ fn commit_all(member: &Member, group: &str) {
 /// The groups `mail` and `batch` stop reading the topic `t`, which grows in all its partitions.
 fn let_groups_fall_behind(member: &Member, receiver: &Receiver) {
     post(member, "topics", json!({"name": "t", "partitions": 8}));
+    // A lag that does not grow neither causes an alert nor keeps one from ending.
+    post(member, "topics", json!({"name": "former", "partitions": 1}));
+    post(member, "topics/former/records", json!({"records": vec![json!({"value": "a"}); 50]}));
+    post(member, "groups/mail/offsets", json!({"topic": "former", "to": "earliest"}));
     ["mail", "batch"].into_iter().for_each(|group| commit_all(member, group));
     assert_eq!(receiver.take_after(2), [""; 0]);
     let records = (0..24).map(|it| json!({"partition": it % 8, "value": "a"}));

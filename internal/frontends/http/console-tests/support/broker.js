@@ -75,7 +75,8 @@ export class TestBroker {
    * @param {string[]} args
    */
   client(...args) {
-    const client = this.#spawn(...args, "--bootstrap", this.#kafka);
+    const end = args.includes("--") ? args.indexOf("--") : args.length;
+    const client = this.#spawn(...args.slice(0, end), "--bootstrap", this.#kafka, ...args.slice(end));
     client.stdout.resume();
     client.stderr.resume();
     return client;

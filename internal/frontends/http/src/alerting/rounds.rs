@@ -104,7 +104,9 @@ async fn open_file(services: &Weak<Services>, alerts: &Alerts) -> Option<LedgerF
 }
 
 fn note_stuck_groups(services: &Services) {
-    let reported = services.alerts.ledger.borrow().subjects(GROUP_STUCK.code).map(String::from).collect();
+    let ledger = services.alerts.ledger.borrow();
+    let reported =
+        ledger.open_cases(GROUP_STUCK.code).map(|it| (it.subject.clone(), it.detail.clone())).collect();
     services.observed.stuck_groups.borrow_mut().reported = reported;
 }
 

@@ -162,11 +162,10 @@ impl Ledger {
             .for_each(|it| it.seen_at = now);
     }
 
-    /// The subjects of a code's cases that have not ended.
-    pub(crate) fn subjects(&self, code: &str) -> impl Iterator<Item = &str> {
-        let open =
-            self.entries.iter().filter(move |it| it.finding.code == code && !matches!(it.told, Told::Ended));
-        open.map(|it| &*it.finding.subject)
+    /// The cases of a code that have not ended.
+    pub(crate) fn open_cases(&self, code: &str) -> impl Iterator<Item = &Finding> {
+        let open = self.entries.iter().filter(|it| !matches!(it.told, Told::Ended));
+        open.map(|it| &it.finding).filter(move |it| it.code == code)
     }
 
     /// Changes whenever the ledger is worth saving.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_engine::{Broker, delivery::MARK_PREFIX, queues::has_begun_jobs};
-use ottla_lean::{SortedMap, SortedSet};
+use ottla_lean::SortedMap;
 use ottla_storage::{
     GroupKind,
     conditions::{Case, Named},
@@ -23,8 +23,9 @@ pub(crate) struct StuckGroups {
     /// By the hash of the group and the topic, because the id of a group can have 32 KiB.
     pairs: HashMap<u64, [Progress; 2]>,
     hasher: RandomState,
-    /// The groups that alerts have reported as stuck. After a restart or a move, they stay so until they commit.
-    pub(crate) reported: SortedSet<String>,
+    /// The groups that alerts have reported as stuck, each with the detail of its case. After a restart or a move, a group stays stuck
+    /// until it commits in the topic of that detail.
+    pub(crate) reported: SortedMap<String, String>,
 }
 
 /// A group in some partitions of a topic.
@@ -50,15 +51,16 @@ impl StuckGroups {
             let mut pair = known.unwrap_or(
                 readings.map(|(partitions, (committed, lag))| Progress::new(partitions, committed, lag)),
             );
+            let was_reported =
+                self.reported.get(&*group.id).is_some_and(|it| it.starts_with(&detail_start(&topic.name)));
             let mut is_stuck = false;
             for (progress, (partitions, (committed, records))) in pair.iter_mut().zip(readings) {
                 // A consumer does not commit the marker that ends a transaction.
                 let margin = if is_queue { 0 } else { partitions.into() };
                 progress.follow(committed, records, margin, lag.taken);
-                is_stuck |= progress
-                    .grows_since
-                    .is_some_and(|since| lag.taken.saturating_sub(since) >= patience)
-                    || (!progress.has_committed && records > margin && self.reported.contains(&*group.id));
+                is_stuck |=
+                    progress.grows_since.is_some_and(|since| lag.taken.saturating_sub(since) >= patience)
+                        || (!progress.has_committed && records > margin && was_reported);
             }
             if is_stuck && is_queue && is_excused(broker, &group.id) {
                 pair.iter_mut().for_each(|it| it.grows_since = None);
@@ -69,7 +71,7 @@ impl StuckGroups {
             self.pairs.insert(key, pair);
         }
         let cases = stuck.into_iter().map(|(group, (records, topic))| {
-            let case = Case::new(group, &format_args!("records that wait in topic {topic}: {records}"));
+            let case = Case::new(group, &format_args!("{}{records}", detail_start(topic)));
             case.with_argument(group)
                 .naming(Named::Group(group.to_string()))
                 .naming(Named::Topic(topic.to_string()))
@@ -80,6 +82,10 @@ impl StuckGroups {
     pub(crate) fn bytes(&self) -> usize {
         self.pairs.capacity() * size_of::<(u64, [Progress; 2])>()
     }
+}
+
+fn detail_start(topic: &str) -> String {
+    format!("records that wait in topic {topic}: ")
 }
 
 /// A queue finishes nothing while it is paused, while a long job runs, or while its jobs wait for their next attempts.
