@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use ottla_engine::{share_rows, workers::Receipt};
+use ottla_engine::{delivery::rewritten_mark, share_rows, workers::Receipt};
 use ottla_fuzz_checks::{
     allocations,
     parsers::{self, Parser, keeps_bytes, keeps_own_bytes, parts, texts},
@@ -49,6 +49,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("receipt", |it| Receipt::parse("group", &String::from_utf8_lossy(it)).is_ok()),
     Parser::new("dns-answer", dns_answer),
     Parser::new("dns-addresses", ottla_client::fuzzing::is_dns_answer),
+    Parser::new("letter-mark", letter_mark),
 ];
 
 #[global_allocator]
@@ -111,6 +112,11 @@ fn queue(input: &[u8]) -> bool {
     (row.start, row.state) = (Offset(window.start()), share_rows::encode(&window, origin, &clock).into());
     assert_eq!(share_rows::encode(&share_rows::decode(&row, &clock).unwrap(), origin, &clock), row.state);
     true
+}
+
+fn letter_mark(input: &[u8]) -> bool {
+    let [metadata, letter] = texts(input);
+    !rewritten_mark(&metadata, letter.parse().unwrap_or(0)).is_empty()
 }
 
 fn mirror_offsets(input: &[u8]) -> bool {

@@ -122,6 +122,18 @@ impl Delivery {
     }
 }
 
+/// Reads the metadata of a mark, handles one more letter, and returns the new metadata.
+#[cfg(feature = "fuzzing")]
+pub fn rewritten_mark(metadata: &str, letter: i64) -> String {
+    let mut mark = Mark::new(0, 0..i64::MAX, metadata);
+    if mark.is_open(letter) {
+        mark.add(letter);
+    }
+    assert!(!mark.is_open(letter));
+    assert_eq!(Mark::new(0, mark.offsets.clone(), &mark.metadata()), mark);
+    mark.metadata()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,6 +45,8 @@ mod unread;
 
 use ottla_budget::as_own_holder;
 
+#[cfg(feature = "fuzzing")]
+pub use self::marks::rewritten_mark;
 pub use self::{
     context::Delivery,
     letter::{Letter, letter_json},
