@@ -32,8 +32,8 @@ const LOG_LINES: usize = 15;
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The shortest time under load before the first fault.
 const HEALTHY_TIME_MIN: Duration = Duration::from_secs(30);
-/// The load sends invalid records on purpose. The refusal of a valid one fails its writer.
-const INTENDED_CONDITION: &str = "condition=refused-schema";
+/// The load sends invalid records and fails jobs on purpose. The refusal of a valid record fails its writer.
+const INTENDED_CONDITIONS: [&str; 2] = ["condition=refused-schema", "condition=queue-dead-letters"];
 
 /// Performs a run and prints its summary. Returns whether it has passed.
 pub async fn run(options: &Options) -> Result<bool> {
@@ -177,7 +177,7 @@ impl Run<'_> {
                 .log_lines()
                 .skip(*earlier)
                 .filter(is_fault)
-                .filter(|it| !it.contains(INTENDED_CONDITION))
+                .filter(|it| !INTENDED_CONDITIONS.iter().any(|code| it.contains(code)))
             {
                 report.check(Err(anyhow!("broker {} raised a condition without a fault: {line}", broker.id)));
             }
