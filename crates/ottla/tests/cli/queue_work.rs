@@ -392,3 +392,13 @@ fn a_url_gets_the_content_type_and_can_ask_for_a_pause() {
     assert!([second - first, fourth - third].iter().all(|it| it.as_secs() >= 2));
     shell.check("eventually 'ottla queue dead-letters q | grep 400'; ottla queue dead-letters q | grep -c '  no such user'", "1");
 }
+
+#[test]
+#[ignore = "needs root with PID namespaces: run .ci/check-ignored"]
+fn a_worker_that_is_process_1_reaps_orphans_and_stops_at_a_signal() {
+    let broker = TestBroker::start(&[]);
+    let shell = prepare(broker.address(), "-p 1");
+    let job = "sh -c '(true &); sleep 1; ps -e -o stat= | grep -c Z; kill 1'";
+    let work = format!("unshare --pid --fork --mount-proc ottla queue work q -o plain -- {job} 2>log");
+    shell.check(&format!("echo a | ottla produce q -q; {work}; echo $?"), "0\nq\t1\t0\t0\n0");
+}

@@ -7,10 +7,12 @@
 //! Modules:
 //! - `context` connects to a cluster, with a `profile` or a `properties_file`, `tls` and `oauth`. In a container, the default is its `own_broker`.
 //! - `table`, `terminal` and `failure` print results and errors.
+//! - `children` helps the commands that run other programs.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
 pub mod acl_warnings;
+pub mod children;
 mod client_properties;
 pub mod consume;
 pub mod context;

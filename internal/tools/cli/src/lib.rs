@@ -31,7 +31,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use futures_util::{FutureExt, future::LocalBoxFuture};
-use ottla_cli_base::{consume, context, failure, operator, produce};
+use ottla_cli_base::{children, consume, context, failure, operator, produce};
 pub use ottla_cli_base::{
     home, interrupt, lookup, own_broker, position, profile_file, properties, properties_file, table,
     terminal, text,
@@ -89,7 +89,7 @@ pub enum Command {
     Profile(profile::Command),
     /// Test the alerts that the brokers send
     Alert(Family<alert::Command>),
-    /// Find out what is wrong with the connection or the cluster, and how to mend it
+    /// Find out what is wrong with the connection or the cluster, and how to fix it
     Doctor(Single<doctor::Flags>),
 }
 
@@ -121,6 +121,12 @@ pub fn run(command: Command) -> ExitCode {
         Command::Produce(it) => execute(&it.options, async |context| produce::run(it.flags, context).await),
         Command::Consume(it) => execute(&it.options, async |context| consume::run(it.flags, context).await),
         Command::Get(it) => execute(&it.options, async |context| consume::get::run(it.flags, context).await),
+        // Jobs can leave orphans.
+        Command::Queue(Family { command: queue::Command::Work(_), .. })
+            if let Some(code) = children::run_as_child_of_init() =>
+        {
+            code
+        }
         Command::Queue(it) => execute(&it.options, async |context| queue::run(it.command, context).await),
         Command::Schema(it) => execute(&it.options, async |context| schema::run(it.command, context).await),
         Command::Group(it) => execute(&it.options, async |context| group::run(it.command, context).await),

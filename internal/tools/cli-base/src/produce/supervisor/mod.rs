@@ -8,7 +8,6 @@
 //! The logger is a process of its own, so none of its failures ends the program. If it fails, its lines go to the standard output.
 
 mod relay;
-mod signals;
 
 use std::{
     env,
@@ -19,13 +18,11 @@ use std::{
     time::Duration,
 };
 
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 
-use self::{
-    relay::{Outlet, Printer, Relay},
-    signals::Signals,
-};
+use self::relay::{Outlet, Printer, Relay};
 use super::{Flags, spool::warning};
+use crate::children::{Signals, exit_code, own_program};
 
 /// A shell has this exit code if it cannot start a program.
 const CANNOT_START: u8 = 127;
@@ -95,12 +92,7 @@ async fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::R
 
 /// The logger has its own process group, so that Ctrl-C reaches only the program.
 fn start_logger(own: &[OsString], lines: &PipeReader, flags: &Flags) -> io::Result<Pid> {
-    let mut command = Command::new(env::current_exe().map_or_else(|_| own[0].clone(), Into::into));
+    let mut command = own_program();
     command.args(own[1..].iter().filter(|it| *it != "--tee")).args((!flags.quiet).then_some("--quiet"));
     Ok(Pid::from_child(&command.stdin(lines.try_clone()?).stdout(io::stderr()).process_group(0).spawn()?))
-}
-
-/// As in a shell, a signal gives 128 plus its number.
-fn exit_code(status: WaitStatus) -> u8 {
-    status.exit_status().or(status.terminating_signal().map(|it| 128 + it)).unwrap_or(1) as u8
 }

@@ -1,4 +1,4 @@
-//! The signals that the supervisor passes on, and the one for the end of a child.
+//! The signals that a command passes on to its child, and the one for the end of a child.
 
 use std::{fs, future::poll_fn, io, task::Poll};
 
