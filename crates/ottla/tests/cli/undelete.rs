@@ -296,7 +296,7 @@ fn the_records_of_a_producer_end_the_restore_and_stay() {
             ottla consume big-restored {FORMAT} | sort | cksum | diff before -"
         ),
         "6
-ottla: the restore cannot go on, because a client has changed partition [..]
+ottla: the restore cannot go on, because a client or a schedule has changed partition [..]
   To get all records, use --as big-restored --at [..]
 new
 new
@@ -405,5 +405,27 @@ Restored topic jobs
 Restored topic compacted [..]
 2 c
 compact",
+    );
+}
+
+#[test]
+fn a_deleted_queue_gets_its_settings_back_and_waiting_letters_follow_the_restored_ones() {
+    let site = Site::new(&[]);
+    site.change(
+        "ottla queue create other; ottla queue create q --set share.delivery.count.limit=1
+        echo old | ottla produce q; ottla queue work q --idle 0s -- false
+        eventually 'ottla consume dlq.q --until end | grep old'; echo new | ottla produce q; ottla config get --group q > before",
+    );
+    site.change("ottla queue delete q --yes");
+    site.check(
+        "ottla storage undelete bucket q; ottla config get --group q | diff before -",
+        "Restored topic q as of [..]: partitions 1, offsets 2, groups 1.",
+    );
+    site.change(
+        "ottla queue work q --idle 0s -- false; eventually 'ottla queue list -o plain | grep ^q.*1$'",
+    );
+    site.check(
+        "ottla storage undelete bucket dlq.q | cut -d ' ' -f 1-3; ottla consume dlq.q -n 2",
+        "Restored topic dlq.q\nold\nnew",
     );
 }

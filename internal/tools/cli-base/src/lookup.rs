@@ -70,6 +70,8 @@ pub const ORDER_VIEW: &str = "order.view";
 pub const ORDER_TOPIC: &str = "order.topic";
 /// The setting of a topic that passes its records on when they are due.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
+/// The topic setting that lets the broker write dead letters to the topic.
+pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// The name of a topic's view, if the topic is ordered.
 #[boxed(?Send)]

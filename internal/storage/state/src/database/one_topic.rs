@@ -7,7 +7,7 @@ use super::{adoption::AdoptingDb, error::StateError, topics};
 
 impl AdoptingDb {
     /// Marks all other topics as deleted. It also removes users, quotas and settings, so that a broker refuses no reader, and neither
-    /// deletes nor delivers a record.
+    /// deletes nor delivers a record. The settings of groups stay, because a deleted queue needs them back.
     pub fn keep_only(&self, kept: &[TopicId]) -> Result<(), StateError> {
         self.transact(&|db| {
             for mut topic in topics::load(db)?.into_iter().filter(|it| it.state == TopicState::Live) {
@@ -19,7 +19,7 @@ impl AdoptingDb {
                 }
             }
             Ok(db.execute_batch(
-                "DELETE FROM users; DELETE FROM acls; DELETE FROM quotas; DELETE FROM settings",
+                "DELETE FROM users; DELETE FROM acls; DELETE FROM quotas; DELETE FROM settings WHERE owner_kind != 'group'",
             )?)
         })
     }

@@ -33,7 +33,7 @@ pub const GROUP_DEFAULTS: &[(&str, &str)] = &[
     ("errors.deadletterqueue.copy.record.enable", "true"),
 ];
 pub const WAITS: (&str, &str) = ("retention.wait.for.queues", "true");
-pub const TAKES_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
+pub const TAKES_LETTERS: (&str, &str) = (lookup::DEAD_LETTERS_ENABLE, "true");
 /// A new topic must not inherit compaction, which would remove jobs.
 pub const NO_COMPACTION: (&str, &str) = ("cleanup.policy", "delete");
 /// A dead letter can be the last copy of its job.

@@ -18,7 +18,8 @@ use tokio::{
 use super::{MARK_GROUP, space};
 use crate::{
     copier::{self, Assignment, Copied},
-    groups::{self, Occasion},
+    group_settings::CopiedSettings,
+    groups::{self, Occasion, Offsets},
     mirror::{Mirror, in_source},
     offset_map::OffsetMap,
     partition::Progresses,
@@ -64,9 +65,10 @@ pub async fn groups(
 ) -> Result<usize> {
     mirror.notes.take_problem_count();
     let mut found = groups::find(mirror, progresses, Occasion::Following).await?;
-    found.remove(MARK_GROUP);
+    found.retain(|group, it| group != MARK_GROUP && !it.commits.is_empty());
     // With an offset in a topic of another name, the workers of a queue would run its jobs again.
     found.retain(|_, it| !it.is_share || topic.source.name == topic.target.name);
+    restore_queue_settings(mirror, &found).await?;
     groups::copy_all(mirror, found.clone(), progresses, &mut SortedMap::new(), Occasion::Following).await?;
     if mirror.notes.has_problems() {
         return Err(Failure::other("the records are back, but not all offsets of groups")
@@ -99,6 +101,19 @@ pub async fn groups(
         ));
     }
     Ok(complete)
+}
+
+/// Gives the deleted queues their settings back, before their offsets create them again. Without its settings, a queue would drop
+/// the jobs that fail.
+async fn restore_queue_settings(mirror: &Mirror, groups: &SortedMap<String, Offsets>) -> Result {
+    let mut deleted = Vec::new();
+    for (queue, _) in groups.iter().filter(|it| it.1.is_share) {
+        match mirror.target.admin().describe_share_groups([queue]).await?.remove(0).1 {
+            Err(error) if error.code_name() == Some("GROUP_ID_NOT_FOUND") => deleted.push(queue.as_str()),
+            described => drop(described?),
+        }
+    }
+    CopiedSettings::default().copy(mirror, &deleted).await
 }
 
 /// Starts the partitions, again after each error, until all are complete.
@@ -188,7 +203,7 @@ async fn round(
         } else if let Some(conflict) = &progress.conflict {
             let number = partition.1;
             return Ok(Round::Disturbed(format!(
-                "a client has changed partition {number} of topic {name} ({conflict})"
+                "a client or a schedule has changed partition {number} of topic {name} ({conflict})"
             )));
         }
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_cli_base::{
     failure::Result,
-    lookup::{self, ORDER_TOPIC, ORDER_VIEW, SCHEDULE_TARGET},
+    lookup::{self, DEAD_LETTERS_ENABLE, ORDER_TOPIC, ORDER_VIEW, SCHEDULE_TARGET},
     terminal,
 };
 use ottla_client::{
@@ -19,8 +19,9 @@ const AGE_LIMIT: &str = "retention.ms";
 const SIZE_LIMIT: &str = "retention.bytes";
 const UNLIMITED: &str = "-1";
 const TIERING: &str = "remote.storage.enable";
-/// It is set last, because it would keep the copy from starting at the original's first offset.
-const PROTECTION: &str = "deletion.protection.enable";
+/// Protection would keep the copy from starting at the original's first offset, and dead letters that wait in the broker would take
+/// the offsets of the copy.
+const SET_LAST: [&str; 2] = ["deletion.protection.enable", DEAD_LETTERS_ENABLE];
 /// An ordered topic and a view take no records with offsets, and a schedule would deliver all records again.
 const LEFT_OUT: [&str; 3] = [ORDER_VIEW, ORDER_TOPIC, SCHEDULE_TARGET];
 /// The operator has at least this long to look at the records.
@@ -32,7 +33,7 @@ const PARTITIONS_PER_SEARCH: usize = 8;
 pub async fn create(admin: &Admin, name: &str, original: &Original<'_>) -> Result<bool> {
     let without = |left_out: &[&str]| {
         let is_kept =
-            |name: &str| name != PROTECTION && !LEFT_OUT.contains(&name) && !left_out.contains(&name);
+            |name: &str| !SET_LAST.contains(&name) && !LEFT_OUT.contains(&name) && !left_out.contains(&name);
         let empty = NewTopic::new(name).partitions(original.partition_bytes.len() as i32);
         original.settings.iter().filter(|it| is_kept(it.0)).fold(empty, |topic, it| topic.setting(it.0, it.1))
     };
@@ -95,7 +96,7 @@ pub async fn lift_retention(
     Ok(lifted)
 }
 
-/// Protects the topic if the original was protected, and names the settings that differ from the original's.
+/// Adds the settings that had to wait for the records, and names the settings that differ from the original's.
 pub async fn finish(
     mirror: &Mirror,
     name: &str,
@@ -104,9 +105,8 @@ pub async fn finish(
     cluster_flags: &str,
 ) -> Result {
     let own = |setting: &str| original.settings.get(setting).map(String::as_str).filter(|it| !it.is_empty());
-    if let Some(value) = own(PROTECTION) {
-        settings::alter(mirror, &ConfigResource::topic(name), &[(PROTECTION, Some(value))]).await?;
-    }
+    let last = Vec::from_iter(SET_LAST.into_iter().map(|it| (it, own(it))).filter(|it| it.1.is_some()));
+    settings::alter(mirror, &ConfigResource::topic(name), &last).await?;
     let suggest = |setting: &str| {
         let change = own(setting).map_or(format!("--unset {setting}"), |it| format!("--set {setting}={it}"));
         terminal::note(&format!("  ottla topic alter {name} {change}{cluster_flags}"));

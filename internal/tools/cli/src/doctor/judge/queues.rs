@@ -17,11 +17,10 @@ use crate::{
         },
         report::{Check, Fault, Status, counted},
     },
-    lookup::ORDER_TOPIC,
+    lookup::{DEAD_LETTERS_ENABLE, ORDER_TOPIC},
     terminal::quoted,
 };
 
-const ENABLE: &str = "errors.deadletterqueue.group.enable";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 const LARGER_BUDGET: &str = "ottla serve --memory SIZE";
@@ -59,7 +58,7 @@ const STALLED: Fault = Fault {
     severity: Status::Problem,
     what: "Share groups get no new records, because too many have failed and wait for their next attempt.",
     why: "The broker holds the backlog back, so that an outage cannot use up its deliveries.",
-    fix: "Mend the members. If so many failures are normal, shorten the wait:",
+    fix: "Fix the members. If so many failures are normal, shorten the wait:",
 };
 const OVERSIZED: Fault = Fault {
     code: "queue-oversized",
@@ -175,7 +174,8 @@ fn obstacle(route: &Route, cluster: &Cluster, ottla: Commands<'_>) -> Option<(St
         return Some((format!("does not begin with {prefix} ({PREFIX})"), choose_another));
     }
     let Some(settings) = settings else {
-        let flags = if has_dead_letters { format!(" --set {ENABLE}=true") } else { String::new() };
+        let flags =
+            if has_dead_letters { format!(" --set {DEAD_LETTERS_ENABLE}=true") } else { String::new() };
         let is_created = has_dead_letters && of_brokers(AUTO_CREATE) == Some("true");
         return (!is_created).then(|| ("does not exist".into(), ottla.about("topic create", target, &flags)));
     };
@@ -186,8 +186,11 @@ fn obstacle(route: &Route, cluster: &Cluster, ottla: Commands<'_>) -> Option<(St
         Some(("is a view, which is read-only".into(), choose_another))
     } else if text(settings, SCHEDULE_TARGET).is_some() {
         Some((format!("has a {SCHEDULE_TARGET} itself"), choose_another))
-    } else if has_dead_letters && text(settings, ENABLE) != Some("true") {
-        Some((format!("lacks {ENABLE}=true"), ottla.set(target, &format!("{ENABLE}=true"))))
+    } else if has_dead_letters && text(settings, DEAD_LETTERS_ENABLE) != Some("true") {
+        Some((
+            format!("lacks {DEAD_LETTERS_ENABLE}=true"),
+            ottla.set(target, &format!("{DEAD_LETTERS_ENABLE}=true")),
+        ))
     } else {
         None
     }
