@@ -189,3 +189,22 @@ fn a_deletion_cancels_the_letters_that_have_no_topic() {
     shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q.");
     assert_eq!(waiting(), 0);
 }
+
+#[test]
+fn a_queue_without_its_topics_does_not_look_empty() {
+    let (_broker, shell) = start(&[]);
+    let script = format!(
+        "ottla topic delete dlq.q -y >/dev/null; seq 3 | ottla produce q -q; {WORK} -- false >/dev/null; {}",
+        until_letters(3)
+    );
+    shell.check(&script, "");
+    shell.check(
+        "ottla queue delete q",
+        "ottla: nothing was changed\n  [..] Open dead letters: 3. [..]\n[exit 6]",
+    );
+    shell.check(
+        "ottla topic delete q -y >/dev/null; ottla topic create q >/dev/null; seq 5 | ottla produce q -q",
+        "",
+    );
+    shell.check(LIST, "q\tno topic\t0\t-\t-\t3");
+}

@@ -8,7 +8,10 @@ use std::{
 use ottla_lean::SortedMap;
 use ottla_records::{Record, TimestampMs};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, timeout_at},
+};
 
 use super::{
     context::{Delivery, Tally},
@@ -23,7 +26,7 @@ use crate::{Topic, read::Isolation};
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub struct OpenLetters {
     pub letters: u64,
-    /// How many partitions are counted to their end, and how many the topic has.
+    /// How many partitions are counted to their end, and how many there are.
     pub counted_partitions: usize,
     pub partitions: usize,
     /// The time of the newest letter.
@@ -48,23 +51,43 @@ impl OpenLetters {
     }
 }
 
-/// The open letters of all queues with a dead-letter topic, in the partitions that this broker leads. It returns by the deadline.
+/// The open letters of all queues with a dead-letter topic, in the partitions that this broker leads. The coordinator of a queue
+/// adds the letters that wait because their topic cannot take them. It returns by the deadline.
 pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> SortedMap<Arc<str>, OpenLetters> {
     let (settings, topics) = (&delivery.env.live_settings, delivery.catalog.topics());
-    let mut counts = SortedMap::new();
+    let (mut counts, blocked) = (SortedMap::new(), OnceCell::new());
     for group in settings.groups_with_settings() {
         let Some(name) = settings.queue_settings(&group).dead_letters else { continue };
-        let count = match topics.named(&name) {
+        let mut count = match topics.named(&name) {
             Some(topic) => delivery.count_letters(&group, topic, deadline).await,
             None => OpenLetters::default(),
         };
+        // The waiting letters count as one more partition, so the total is unknown without them.
+        count.partitions += 1;
+        if delivery.env.ownership.coordinates(&group)
+            && let Some(blocked) = blocked.get_or_init(|| delivery.blocked_letters(deadline)).await
+        {
+            count.letters += blocked.get(&group).unwrap_or(&0);
+            count.counted_partitions += 1;
+        }
         counts.insert(group, count);
     }
-    delivery.tallies.lock().retain(|(group, _), _| counts.get(group).is_some_and(|it| it.partitions > 0));
+    delivery.tallies.lock().retain(|(group, _), _| counts.get(group).is_some_and(|it| it.partitions > 1));
     counts
 }
 
 impl Delivery {
+    /// The number of letters that their topic cannot take, by queue. `None` if the store does not answer.
+    async fn blocked_letters(&self, deadline: Instant) -> Option<SortedMap<Arc<str>, u64>> {
+        let mut counts = SortedMap::new();
+        for summary in timeout_at(deadline, self.env.storage.groups().routes()).await.ok()?.ok()? {
+            if summary.route.has_dead_letters() && self.target_of(&summary.route).is_err() {
+                *counts.entry(summary.route.source).or_default() += summary.records;
+            }
+        }
+        Some(counts)
+    }
+
     async fn count_letters(&self, group: &Arc<str>, topic: &Topic, deadline: Instant) -> OpenLetters {
         let mut count = OpenLetters { partitions: topic.partitions.len(), ..OpenLetters::default() };
         let led = Vec::from_iter(

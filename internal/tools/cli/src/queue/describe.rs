@@ -110,6 +110,11 @@ pub async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<Desc
 }
 
 impl Description {
+    /// Whether its topics were deleted. A new topic with the same name does not belong to the queue.
+    pub fn has_no_topic(&self) -> bool {
+        self.is_complete && self.partitions.is_empty()
+    }
+
     /// The sum of a count over all partitions.
     pub fn total(&self, name: &str) -> Option<i64> {
         let sum = self.partitions.iter().try_fold(0, |sum: i64, it| sum.checked_add(it[name].as_i64()?));

@@ -38,13 +38,15 @@ pub async fn run(context: &Context) -> Result {
         let Some(it) = context.check(describe::ask(admin, &mut brokers, queue).await) else { continue };
         let members = describe::members(admin, queue).await?;
         let state = match members {
+            _ if it.has_no_topic() => "no topic",
             _ if it.is_paused_by_operator => "paused",
             _ if it.is_paused => "failing",
             Some(0) if !it.has_http_workers => "no workers",
             _ => "active",
         };
         let dead = letters.get(queue).and_then(OpenLetters::total);
-        table.push(row![queue, state, members, it.total("unfinished"), it.total("running"), dead]);
+        let total = |name| it.total(name).filter(|_| !it.has_no_topic());
+        table.push(row![queue, state, members, total("unfinished"), total("running"), dead]);
     }
     context.print_or(&table, "There are no queues.")
 }

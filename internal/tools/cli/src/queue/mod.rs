@@ -56,7 +56,7 @@ pub enum Command {
     DeadLetters(letters::Flags),
     /// Send the jobs of dead letters to their topic again. All groups of that topic get them
     Retry(retry::RetryFlags),
-    /// Give the jobs of dead letters up. The letters stay in their topic
+    /// Dismiss dead letters without retrying their jobs. The letters stay in their topic
     Discard(retry::DiscardFlags),
     /// List the scheduled jobs of a topic that has a schedule.target
     Waiting(waiting::ListFlags),

@@ -125,10 +125,14 @@ async fn handle(
     let count = totals.handled.saturating_add(totals.skipped);
     // The failure of a broker without letters does not matter.
     let failure = if totals.partitions != Some(totals.finished_partitions.len()) {
-        outcome.err().unwrap_or_else(|| {
-            Failure::new(Exit::Unreachable, "a partition of the dead-letter topic has no leader")
-                .hint("Run the command again. It handles only the remaining letters.")
-        })
+        match outcome {
+            Ok(()) => Failure::new(Exit::Unreachable, "a partition of the dead-letter topic has no leader")
+                .hint("Run the command again. It handles only the remaining letters."),
+            Err(failure) if failure.exit == Exit::Unreachable && !discards => failure.hint(
+                "Run the command again for the remaining letters. If the broker has crashed, its last jobs may then run twice.",
+            ),
+            Err(failure) => failure,
+        }
     } else if count < letters.len() {
         let missing = letters.len() - count;
         Failure::new(
