@@ -221,8 +221,7 @@ fn a_topic_that_cannot_take_the_probe_is_no_fault_of_the_cluster() {
 
 #[test]
 fn faults_of_the_broker_itself_are_found() {
-    for (controller, detail) in
-        [(-1, "the brokers name no controller"), (1, "[..]the quorum did not in time")]
+    for (controller, detail) in [(-1, "the brokers name no controller"), (1, "[..]no controller did in time")]
     {
         let expected = [
             "old-version|broker 1|[..]version 8|[..]",

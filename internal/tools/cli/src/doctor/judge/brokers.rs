@@ -105,8 +105,8 @@ pub fn controller(cluster: &Cluster, ottla: Commands<'_>) -> Check {
         (Some(Err(error)), _) if error.kind() != ErrorKind::Timeout => {
             return Check::skipped(NAME, error.to_string());
         }
-        _ if cluster.is_all_reached => "the brokers answer, but the quorum did not in time",
-        _ => return Check::skipped(NAME, "the quorum did not answer in time"),
+        _ if cluster.is_all_reached => "the brokers answer, but no controller did in time",
+        _ => return Check::skipped(NAME, "no controller answered in time"),
     };
     let mut check = Check::new(NAME, "none");
     let fault = match is_ottla(&cluster.settings.known) {

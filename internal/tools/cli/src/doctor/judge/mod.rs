@@ -19,7 +19,7 @@ use super::{
 };
 use crate::terminal::quoted;
 
-const NO_CLUSTER: &str = "mend the addresses first";
+const NO_CLUSTER: &str = "fix the addresses first";
 
 /// Runs all checks. `cluster_flags` go into the suggested commands.
 pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {

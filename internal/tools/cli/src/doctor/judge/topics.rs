@@ -77,7 +77,7 @@ const PROBE_FAILED: Fault = Fault {
     severity: Status::Problem,
     what: "A record could not be written and read back.",
     why: "Applications with the same settings and permissions fail in the same way.",
-    fix: "Mend the other findings first. The user needs the permissions Write and Read. Inspect the topic \
+    fix: "Fix the other findings first. The user needs the permissions Write and Read. Inspect the topic \
           with:",
 };
 const PROBE_REFUSED: Fault = Fault {
