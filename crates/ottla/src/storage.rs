@@ -207,6 +207,9 @@ fn restore_bucket(url: &str, data: &Path, at: Option<TimestampMs>) -> Result<Exi
     owner::hand_over(data);
     restored.lost.iter().for_each(|loss| say!("problem: {loss}"));
     say!("note: this copy is independent. Start its broker without --bucket, or with another bucket");
+    say!(
+        "note: for a drill, leave out alert.url and alert.heartbeat.url. The drill's heartbeat would hide a dead server"
+    );
     if restored.is_retention_paused {
         say!(
             "note: users and passwords are those of that moment, and retention is paused. To resume it, run"

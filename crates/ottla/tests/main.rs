@@ -1,5 +1,6 @@
 //! The tests of the binary, and of several crates together.
 
+mod alert_receiver;
 mod all_features;
 mod cli;
 mod cluster;

@@ -197,7 +197,7 @@ impl Running {
         } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
         measuring.iter().chain(&address_tests).for_each(JoinHandle::abort);
-        http.iter().for_each(HttpServer::stopping);
+        http.iter().for_each(|http| http.stopping(fault.clone()));
         mqtt.prepare().await;
         if let Some(broker) = broker {
             broker.delivery().stop().await;

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{check_refused, process::Ottla};
-use crate::{cli::shell::Shell, http::web::Web};
+use crate::{alert_receiver::Receiver, cli::shell::Shell, http::web::Web};
 
 const LISTEN: &str = "--listen=127.0.0.1:0";
 /// Prints the names and checksums of all objects.
@@ -96,6 +96,20 @@ fn only_a_restore_takes_over_and_the_replaced_broker_stops() {
     assert_eq!(old.broker.exit_code(), Some(5));
     assert!(!new.stop_and_read().contains("has done nothing"));
     check_has(&restore().stop_and_read(), &["--restore has done nothing"]);
+}
+
+#[test]
+fn a_broker_that_stops_by_itself_sends_an_alert() {
+    let (site, receiver) = (Site::new(), Receiver::start());
+    let [url, heartbeat] = receiver.settings();
+    let old = site.serve(&["--set", &url, "--set", &heartbeat]);
+    wait_for_copy(&old);
+    let _new = Ottla::start(site.shell.dir.path(), &["--bucket", &site.url, "--restore"]);
+    assert_eq!(old.broker.exit_code(), Some(5));
+    let messages = receiver.take();
+    assert!(messages.last().is_some_and(|it| it.contains("begun broker-stopped")), "{messages:?}");
+    // A broker that lives for less than a minute must not look alive.
+    assert_eq!(receiver.log.lock().unwrap().heartbeats, 0);
 }
 
 #[test]

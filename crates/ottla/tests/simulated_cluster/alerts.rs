@@ -1,60 +1,23 @@
 //! Alerts and heartbeats, with a receiver of the test's own. The simulation makes their minutes short.
 
-use std::{
-    io::{BufRead, BufReader, Read, Write},
-    net::{TcpListener, TcpStream},
-    sync::{Arc, Mutex},
-    thread::{self, JoinHandle},
-    time::Duration,
-};
+use std::{thread, time::Duration};
 
 use ottla_engine::operator::OperatorCall;
+use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_simulator::{simulate, simulated_time};
 use ottla_storage::SHARDS;
 use ottla_storage_cluster::Options;
 use serde_json::{Value, json};
 
 use super::site::{Member, Site, until};
+use crate::alert_receiver::Receiver;
 
 const SETTINGS: [&str; 2] =
     ["alert.group.stuck.ms=20000", "alert.ignore=broker-lost,left-cluster,group-stuck:batch"];
 
-struct Receiver {
-    address: String,
-    log: Arc<Mutex<Log>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-#[derive(Default)]
-struct Log {
-    /// The state, the code and the subjects of each alert, by message.
-    messages: Vec<String>,
-    heartbeats: usize,
-    /// While this is set, the receiver keeps each connection here, and does not answer.
-    hanging: Option<Vec<TcpStream>>,
-    has_ended: bool,
-}
-
 impl Receiver {
-    fn start() -> Self {
-        let (listener, log) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Log>>::default());
-        let (address, shared) = (listener.local_addr().unwrap().to_string(), log.clone());
-        let thread = thread::spawn(move || {
-            for stream in listener.incoming() {
-                let mut log = shared.lock().unwrap();
-                match &mut *log {
-                    Log { has_ended: true, .. } => return,
-                    Log { hanging: Some(open), .. } => open.push(stream.unwrap()),
-                    log => log.answer(stream.unwrap()),
-                }
-            }
-        });
-        Self { address, log, thread: Some(thread) }
-    }
-
     fn join(&self, site: &Site, id: i32) -> Member {
-        let urls =
-            ["alert.url", "alert.heartbeat.url"].map(|it| format!("{it}=http://{}/secret", self.address));
+        let urls = self.settings();
         site.join(id, &[SETTINGS[0], SETTINGS[1], &urls[0], &urls[1]], Options::new)
     }
 
@@ -64,37 +27,7 @@ impl Receiver {
         while simulated_time() < end {
             thread::park_timeout(Duration::from_secs(1));
         }
-        std::mem::take(&mut self.log.lock().unwrap().messages)
-    }
-}
-
-impl Log {
-    fn answer(&mut self, stream: TcpStream) {
-        let (mut stream, mut head) = (BufReader::new(stream), String::new());
-        while stream.read_line(&mut head).unwrap() > 2 {}
-        match head.lines().find_map(|it| it.strip_prefix("content-length: ")) {
-            None => self.heartbeats += 1,
-            Some(len) => {
-                let body: Value =
-                    serde_json::from_reader(stream.by_ref().take(len.parse().unwrap())).unwrap();
-                let line = |it: &Value| {
-                    let subjects = it["cases"].as_array().unwrap().iter().map(|case| &case["subject"]);
-                    let words = [&it["state"], &it["code"]].into_iter().chain(subjects);
-                    Vec::from_iter(words.filter_map(Value::as_str)).join(" ").trim().to_owned()
-                };
-                self.messages
-                    .push(Vec::from_iter(body["alerts"].as_array().unwrap().iter().map(line)).join(", "));
-            }
-        }
-        stream.get_mut().write_all(b"HTTP/1.1 204 X\r\n\r\n").unwrap();
-    }
-}
-
-impl Drop for Receiver {
-    fn drop(&mut self) {
-        self.log.lock().unwrap().has_ended = true;
-        drop(TcpStream::connect(&self.address));
-        self.thread.take().map(JoinHandle::join);
+        self.take()
     }
 }
 
@@ -133,7 +66,8 @@ fn a_cluster_sends_one_message_and_one_at_the_end_although_its_sender_dies() {
         assert_eq!(receiver.take_after(4), [""; 0]);
         commit_all(&other, "mail");
         assert_eq!(receiver.take_after(3), ["ended group-stuck mail"]);
-        assert!((17..=19).contains(&receiver.log.lock().unwrap().heartbeats));
+        let heartbeats = receiver.log.lock().unwrap().heartbeats;
+        assert!((15..=17).contains(&heartbeats), "{heartbeats}");
     });
 }
 
@@ -180,5 +114,90 @@ fn one_stuck_partition_is_enough_for_an_alert() {
             thread::park_timeout(Duration::from_secs(5));
         }
         assert_eq!(receiver.take_after(0), ["begun group-stuck mail"]);
+    });
+}
+
+#[test]
+fn a_stopped_group_is_stuck_also_if_new_records_reach_only_partitions_without_its_commit() {
+    simulate(1, |_| {
+        let (receiver, site) = (Receiver::start(), Site::new());
+        let member = receiver.join(&site, 1);
+        let produce = |partition: i32| {
+            let records = vec![json!({"partition": partition, "value": "a"}); 5];
+            post(&member, "topics/t/records", json!({"records": records}));
+        };
+        let commit = |partition: i32| {
+            post(
+                &member,
+                "groups/mail/offsets",
+                json!({"topic": "t", "partition": partition, "to": "latest"}),
+            );
+        };
+        post(&member, "topics", json!({"name": "t", "partitions": 3}));
+        // The consumer has started after these records.
+        produce(2);
+        commit(0);
+        let join = ConsumerGroupHeartbeatRequest {
+            group_id: "mail".into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec!["t".into()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        member.kafka.client().call(1, &join);
+        assert_eq!(receiver.take_after(3), [""; 0]);
+        produce(1);
+        assert_eq!(receiver.take_after(2), ["begun group-stuck mail"]);
+        commit(1);
+        assert_eq!(receiver.take_after(3), ["ended group-stuck mail"]);
+    });
+}
+
+#[test]
+fn a_sender_that_restarts_repeats_nothing_and_reports_the_end() {
+    simulate(1, |_| {
+        let (receiver, site) = (Receiver::start(), Site::new());
+        let [one, other] = [1, 2].map(|id| receiver.join(&site, id));
+        until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
+        let_groups_fall_behind(&one, &receiver);
+        assert_eq!(receiver.take_after(3), ["begun group-stuck mail"]);
+        drop(one);
+        let _one = receiver.join(&site, 1);
+        assert_eq!(receiver.take_after(5), [""; 0]);
+        commit_all(&other, "mail");
+        assert_eq!(receiver.take_after(3), ["ended group-stuck mail"]);
+    });
+}
+
+#[test]
+fn another_broker_sends_if_the_first_cannot_reach_the_receiver() {
+    simulate(1, |_| {
+        let (unreachable, receiver, site) = (Receiver::start(), Receiver::start(), Site::new());
+        unreachable.log.lock().unwrap().hanging = Some(Vec::new());
+        let [one, other] = [unreachable.join(&site, 1), receiver.join(&site, 2)];
+        until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
+        let_groups_fall_behind(&one, &receiver);
+        let messages = receiver.take_after(10);
+        assert_eq!(
+            messages.iter().filter(|it| it.contains("begun group-stuck mail")).count(),
+            1,
+            "{messages:?}"
+        );
+    });
+}
+
+#[test]
+fn an_outage_of_the_database_ends_no_alert() {
+    simulate(1, |_| {
+        let (receiver, site) = (Receiver::start(), Site::new());
+        let member = receiver.join(&site, 1);
+        let_groups_fall_behind(&member, &receiver);
+        assert_eq!(receiver.take_after(3), ["begun group-stuck mail"]);
+        member.host.set_reaches_database(false);
+        let mut messages = receiver.take_after(4);
+        member.host.set_reaches_database(true);
+        messages.extend(receiver.take_after(4));
+        assert!(!messages.concat().contains("group-stuck"), "{messages:?}");
     });
 }

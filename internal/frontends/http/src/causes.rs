@@ -11,6 +11,15 @@ pub(crate) static NETWORK_THREAD_STUCK: Cause = Cause {
     command: None,
     ends_after: None,
 };
+pub(crate) static BROKER_STOPPED: Cause = Cause {
+    code: "broker-stopped",
+    severity: Severity::Problem,
+    what: "The broker has stopped, because it cannot use its storage any more.",
+    why: "Clients can neither produce nor consume.",
+    fix: "Remove the cause of the error, and start the broker again. Its log has the details.",
+    command: None,
+    ends_after: None,
+};
 pub(crate) static GROUP_STUCK: Cause = Cause {
     code: "group-stuck",
     severity: Severity::Warning,

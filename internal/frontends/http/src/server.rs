@@ -57,7 +57,8 @@ type LateListener = Pin<Box<dyn Future<Output = tokio::net::TcpListener> + Send>
 enum Phase {
     AwaitingAddress(LateListener),
     Ready(Arc<Broker>, Groups, Arc<Passwords>, ConnectionLimits),
-    Stopping,
+    /// With the reason, if the storage has asked for the stop.
+    Stopping(Option<String>),
 }
 
 /// A running server.
@@ -102,9 +103,9 @@ impl HttpServer {
             self.phases.send(Phase::Ready(broker.clone(), groups.clone(), passwords.clone(), limits.clone()));
     }
 
-    /// Reports that the broker stops. Requests that have begun go on.
-    pub fn stopping(&self) {
-        let _ = self.phases.send(Phase::Stopping);
+    /// Reports that the broker stops. Requests that have begun go on. A `fault` causes an alert.
+    pub fn stopping(&self, fault: Option<String>) {
+        let _ = self.phases.send(Phase::Stopping(fault));
     }
 
     /// Closes all connections, and waits until the server has released the groups and ended its threads.
@@ -166,11 +167,14 @@ async fn run(
                 *service.services.borrow_mut() = Ok(services);
             }
             // Changes of topics that requests have begun run on this thread.
-            Phase::Stopping => {
+            Phase::Stopping(fault) => {
                 if let Ok(services) = service.services.replace(Err("the broker is stopping")) {
                     services.workers.stop();
                     // The shutdown may be next, and closes the connections that have not answered.
                     yield_now().await;
+                    if let Some(why) = fault {
+                        alerting::report_stop(&services, why).await;
+                    }
                     services.broker().controller().finish_topic_changes().await;
                 }
             }

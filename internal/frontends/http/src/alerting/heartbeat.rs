@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_storage::conditions::Case;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::{
     alerts::{Alerts, Receiver, Refusal, accepted},
@@ -21,7 +21,8 @@ const FAILURES_MIN: u32 = 3;
 
 pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
     let Some(receiver) = &alerts.config.heartbeat else { return };
-    let (mut ticks, mut failures) = (interval(INTERVAL), 0_u32);
+    // The first call waits too, so a broker that crashes after each start does not look alive.
+    let (mut ticks, mut failures) = (interval_at(Instant::now() + INTERVAL, INTERVAL), 0_u32);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

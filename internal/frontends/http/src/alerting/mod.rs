@@ -5,7 +5,7 @@
 //! | `rounds` | collects the faults of all brokers, and sends what is due |
 //! | `heartbeat` | shows that the broker is alive |
 //!
-//! No task keeps the services while it waits for a receiver, so one that hangs does not delay a stop.
+//! No task keeps the services while it waits for a receiver, so one that hangs does not delay an ordinary stop.
 
 mod heartbeat;
 mod rounds;
@@ -17,7 +17,7 @@ use ottla_lean::task::spawn_local;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
-pub(crate) use self::rounds::answer_sender;
+pub(crate) use self::rounds::{answer_sender, report_stop};
 use crate::{
     alerts::{Alerts, HEARTBEAT_URL, Refusal, URL},
     services::Services,

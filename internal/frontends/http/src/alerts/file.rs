@@ -21,8 +21,8 @@ use super::ledger::Ledger;
 const NAME: &str = "alerts";
 const PADDED_BYTES: usize = 64 << 10;
 const BYTES_MAX: u64 = 8 << 20;
-/// A disk that hangs must not delay the alert about it.
-const READ_PATIENCE: Duration = Duration::from_secs(2);
+/// A disk that hangs must delay neither the alert about it nor a stop.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(crate) struct LedgerFile {
     path: PathBuf,
@@ -41,7 +41,15 @@ impl LedgerFile {
         let path = self.path.clone();
         let read =
             move || serde_json::from_reader(io::BufReader::new(File::open(path).ok()?.take(BYTES_MAX))).ok();
-        timeout(READ_PATIENCE, spawn_blocking(read)).await.ok()?.ok()?
+        timeout(PATIENCE, spawn_blocking(read)).await.ok()?.ok()?
+    }
+
+    /// Writes the ledger before the broker stops.
+    pub(crate) async fn save_last(mut self, ledger: &Ledger) {
+        self.save(ledger).await;
+        if let Some(writing) = self.writing {
+            let _ = timeout(PATIENCE, writing).await;
+        }
     }
 
     /// Starts to write the ledger if it has changed, or if the last write has failed.

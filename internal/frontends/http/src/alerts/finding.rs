@@ -1,5 +1,6 @@
 //! The faults that a broker reports to the sender of alerts. Brokers of different versions exchange these types.
 
+use ottla_storage::conditions::{Cause, Severity};
 use serde::{Deserialize, Serialize};
 
 /// One case of a condition.
@@ -9,6 +10,8 @@ pub(crate) struct Finding {
     pub(crate) code: String,
     /// Otherwise it is a warning.
     pub(crate) is_problem: bool,
+    /// Whether its condition also ends by the mere passing of time.
+    pub(crate) expires: bool,
     pub(crate) what: String,
     pub(crate) why: String,
     pub(crate) fix: String,
@@ -19,6 +22,21 @@ pub(crate) struct Finding {
     pub(crate) broker: Option<i32>,
     /// If this is above 0, the finding stands for so many cases that have no finding of their own.
     pub(crate) folded: usize,
+}
+
+impl Finding {
+    /// A finding with the texts of a cause, and without a case.
+    pub(crate) fn of(cause: &Cause) -> Self {
+        Self {
+            code: cause.code.into(),
+            is_problem: cause.severity == Severity::Problem,
+            expires: cause.ends_after.is_some(),
+            what: cause.what.into(),
+            why: cause.why.into(),
+            fix: cause.fix.into(),
+            ..Self::default()
+        }
+    }
 }
 
 /// The faults of one broker, or of several.

@@ -4,6 +4,7 @@
 //! was down gets one message with everything that it has missed.
 
 use ottla_lean::{LeanSort, SortedMap};
+use ottla_records::crc::crc32c;
 use serde::{Deserialize, Serialize};
 
 use super::finding::{Finding, Report};
@@ -35,6 +36,10 @@ pub(crate) struct Ledger {
     entries: Vec<Entry>,
     /// The time at which a whole burst is allowed again.
     rested_at: i64,
+    /// The checksum of the URL that has heard the entries.
+    receiver: u32,
+    /// How many rounds of a sender it has seen. Of two ledgers in a cluster, the one with more is newer.
+    rounds: u64,
 }
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -80,6 +85,32 @@ fn rank(finding: &Finding) -> Option<usize> {
 }
 
 impl Ledger {
+    /// Starts again if the URL has changed, because the new receiver has heard nothing.
+    pub(crate) fn address_to(&mut self, url: &str) {
+        let receiver = crc32c(url.as_bytes());
+        if receiver != self.receiver {
+            *self = Self { receiver, ..Self::default() };
+        }
+    }
+
+    /// Combines the ledgers of two brokers. The newer one decides, or else this one. If two brokers have sent messages, the other
+    /// adds the cases that only it has reported.
+    pub(crate) fn merge(self, other: Self) -> Self {
+        if self.receiver != other.receiver {
+            return self;
+        }
+        let (mut newer, mut older) = if other.rounds > self.rounds { (other, self) } else { (self, other) };
+        let is_known = |entry: &Entry| newer.entries.iter().any(|it| key(&it.finding) == key(&entry.finding));
+        older.entries.retain(|it| matches!(it.told, Told::Lasts(..)) && !is_known(it));
+        newer.entries.extend(older.entries);
+        newer
+    }
+
+    /// Counts a round in which the sender was in touch with its cluster.
+    pub(crate) fn count_round(&mut self) {
+        self.rounds = self.rounds.saturating_add(1);
+    }
+
     /// Compares the entries with the present faults.
     pub(crate) fn observe(&mut self, report: &Report, now: i64) {
         self.follow_clock(now);
@@ -331,5 +362,17 @@ mod tests {
         ledger.confirm(600_000);
         let mut restarted = serde_json::from_value(serde_json::json!(ledger)).unwrap();
         assert_eq!(run(&mut restarted, 610..9000, lasting), []);
+    }
+
+    #[test]
+    fn a_new_receiver_hears_of_the_faults_that_last() {
+        let mut ledger = Ledger::default();
+        let heard = [("https://a", 0..100), ("https://a", 100..200), ("https://b", 200..300)].map(
+            |(url, seconds)| {
+                ledger.address_to(url);
+                run(&mut ledger, seconds, |_| report([case("disk-full", "")])).len()
+            },
+        );
+        assert_eq!(heard, [1, 0, 1]);
     }
 }

@@ -138,11 +138,14 @@ impl Format {
 }
 
 fn headline(section: Section<'_>) -> String {
-    let (change, Finding { code, is_problem, what, .. }) = &section[0];
+    let (change, Finding { code, is_problem, expires, what, .. }) = &section[0];
     let label = match (change, is_problem) {
         (Change::Begun, true) => "PROBLEM",
         (Change::Begun, false) => "WARNING",
         (Change::Lasts, _) => "STILL OPEN",
+        // A dead broker or a lost record does not come back when its condition expires.
+        (Change::Passed, _) if *expires => "HAPPENED BEFORE THIS MESSAGE",
+        (Change::Ended, _) if *expires => "NOT SEEN AGAIN",
         (Change::Passed, _) => "RESOLVED BEFORE THIS MESSAGE",
         (Change::Ended, _) => "RESOLVED",
     };
@@ -286,5 +289,14 @@ mod tests {
         assert_eq!(formats, [Format::Slack, Format::Discord, Format::Ntfy, Format::Json]);
         let (headers, _) = Format::Ntfy.request("é", &[begun("group-stuck", "mail")]);
         assert_eq!(["title", "tags"].map(|it| &headers[it]), ["=?UTF-8?B?T3R0bGEgb24gw6k=?=", "warning"]);
+    }
+
+    #[test]
+    fn a_condition_that_expires_is_not_called_resolved() {
+        let ended = |expires| {
+            let finding = Finding { code: "c".into(), what: "Lost.".into(), expires, ..Finding::default() };
+            headline(&[(Change::Ended, finding)])
+        };
+        assert_eq!([false, true].map(ended), ["RESOLVED: Lost. (c)", "NOT SEEN AGAIN: Lost. (c)"]);
     }
 }

@@ -15,11 +15,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const SILENCE_PER_BROKER: Duration = Duration::from_secs(20);
 /// Both times for a broker that is out of touch. The sender probably works, but cannot ask it.
 const SILENCE_OUT_OF_TOUCH: Duration = Duration::from_secs(300);
+/// A sender that has stepped down waits this much longer, so that the next brokers have their turn first.
+const STEP_DOWN_TIME: Duration = Duration::from_secs(300);
 
 pub(crate) struct Alerts {
     pub(crate) config: AlertConfig,
     pub(crate) ledger: RefCell<Ledger>,
-    /// When the sender last asked this broker. `None` while this broker is the sender.
+    /// When the sender last asked this broker, or a future time after it has stepped down. `None` while this broker is the sender.
     asked_at: Cell<Option<Instant>>,
 }
 
@@ -39,11 +41,16 @@ impl Alerts {
         self.asked_at.get().is_none()
     }
 
-    /// Takes over the ledger of the sender. Of two senders, the one with the lower id stays.
+    /// Leaves the sending to another broker, which may be able to reach the receiver.
+    pub(crate) fn step_down(&self) {
+        self.asked_at.set(Some(Instant::now() + STEP_DOWN_TIME));
+    }
+
+    /// Merges the ledger of the sender into this broker's. Of two senders, the one with the lower id stays.
     pub(crate) fn follow(&self, ledger: Ledger, sender_has_lower_id: bool) {
         if self.asked_at.get().is_some() || sender_has_lower_id {
-            self.asked_at.set(Some(Instant::now()));
-            self.ledger.replace(ledger);
+            self.asked_at.update(|at| at.max(Some(Instant::now())));
+            self.ledger.replace(ledger.merge(self.ledger.take()));
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! For each group and topic, it follows the sum of all partitions, and the partition that is furthest behind. So the memory does not
 //! grow with the partitions, and a single one that is stuck still shows when its lag has overtaken the others.
+//!
+//! The sum includes the partitions without a commit, because most clients commit only where they have read a record. A group without
+//! any commit in the topic is left out: it may keep its offsets elsewhere.
 
 use std::{
     collections::HashMap,
@@ -43,10 +46,11 @@ impl StuckGroups {
     /// Compares a snapshot with the earlier ones, and sets the condition.
     pub(crate) fn measure(&mut self, broker: &Broker, lag: &LagSnapshot, patience: Duration) {
         let (before, mut stuck) = (std::mem::take(&mut self.pairs), SortedMap::new());
-        for (group, topic) in lag.own_pairs().filter(|(group, _)| !group.id.starts_with(MARK_PREFIX)) {
+        for (group, topic) in lag.committed_pairs().filter(|(group, _)| !group.id.starts_with(MARK_PREFIX)) {
             let (key, is_queue) =
                 (self.hasher.hash_one((&*group.id, &*topic.name)), group.kind == GroupKind::Share);
-            let readings = [(topic.own_partitions, (topic.committed, topic.led)), (1, topic.furthest_behind)];
+            let waiting = topic.led.saturating_add(topic.led_uncommitted);
+            let readings = [(topic.own_partitions, (topic.committed, waiting)), (1, topic.furthest_behind)];
             let known = before.get(&key).copied().filter(|[all, _]| all.partitions == topic.own_partitions);
             let mut pair = known.unwrap_or(
                 readings.map(|(partitions, (committed, lag))| Progress::new(partitions, committed, lag)),
@@ -58,15 +62,16 @@ impl StuckGroups {
                 // A consumer does not commit the marker that ends a transaction.
                 let margin = if is_queue { 0 } else { partitions.into() };
                 progress.follow(committed, records, margin, lag.taken);
-                is_stuck |=
-                    progress.grows_since.is_some_and(|since| lag.taken.saturating_sub(since) >= patience)
-                        || (!progress.has_committed && records > margin && was_reported);
+                // Records without a commit count only if they grow, because the consumer may have started after them.
+                let still_lags = was_reported && !progress.has_committed && records.min(topic.led) > margin;
+                is_stuck |= still_lags
+                    || progress.grows_since.is_some_and(|since| lag.taken.saturating_sub(since) >= patience);
             }
             if is_stuck && is_queue && is_excused(broker, &group.id) {
                 pair.iter_mut().for_each(|it| it.grows_since = None);
             } else if is_stuck {
                 let most = stuck.entry(&group.id).or_insert((0, &topic.name));
-                *most = (topic.led, &topic.name).max(*most);
+                *most = (waiting, &topic.name).max(*most);
             }
             self.pairs.insert(key, pair);
         }

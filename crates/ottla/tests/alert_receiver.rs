@@ -1,0 +1,84 @@
+//! Takes the alerts and the heartbeats of brokers.
+
+use std::{
+    io::{BufRead, BufReader, Read, Write},
+    net::{TcpListener, TcpStream},
+    sync::{Arc, Mutex},
+    thread::{self, JoinHandle},
+};
+
+use serde_json::Value;
+
+pub struct Receiver {
+    address: String,
+    pub log: Arc<Mutex<Log>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+pub struct Log {
+    /// The state, the code and the subjects of each alert, by message.
+    messages: Vec<String>,
+    pub heartbeats: usize,
+    /// While this is set, the receiver keeps each connection here, and does not answer.
+    pub hanging: Option<Vec<TcpStream>>,
+    has_ended: bool,
+}
+
+impl Receiver {
+    pub fn start() -> Self {
+        let (listener, log) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Log>>::default());
+        let (address, shared) = (listener.local_addr().unwrap().to_string(), log.clone());
+        let thread = thread::spawn(move || {
+            for stream in listener.incoming() {
+                let mut log = shared.lock().unwrap();
+                match &mut *log {
+                    Log { has_ended: true, .. } => return,
+                    Log { hanging: Some(open), .. } => open.push(stream.unwrap()),
+                    log => log.answer(stream.unwrap()),
+                }
+            }
+        });
+        Self { address, log, thread: Some(thread) }
+    }
+
+    /// The settings that name its URLs.
+    pub fn settings(&self) -> [String; 2] {
+        ["alert.url", "alert.heartbeat.url"].map(|it| format!("{it}=http://{}/secret", self.address))
+    }
+
+    /// The messages since the last call.
+    pub fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.log.lock().unwrap().messages)
+    }
+}
+
+impl Log {
+    fn answer(&mut self, stream: TcpStream) {
+        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        while stream.read_line(&mut head).unwrap() > 2 {}
+        match head.lines().find_map(|it| it.strip_prefix("content-length: ")) {
+            None => self.heartbeats += 1,
+            Some(len) => {
+                let body: Value =
+                    serde_json::from_reader(stream.by_ref().take(len.parse().unwrap())).unwrap();
+                let line = |it: &Value| {
+                    let subjects = it["cases"].as_array().unwrap().iter().map(|case| &case["subject"]);
+                    let words = [&it["state"], &it["code"]].into_iter().chain(subjects);
+                    Vec::from_iter(words.filter_map(Value::as_str)).join(" ").trim().to_owned()
+                };
+                self.messages
+                    .push(Vec::from_iter(body["alerts"].as_array().unwrap().iter().map(line)).join(", "));
+            }
+        }
+        stream.get_mut().write_all(b"HTTP/1.1 204 X\r\n\r\n").unwrap();
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.log.lock().unwrap().has_ended = true;
+        drop(TcpStream::connect(&self.address));
+        self.thread.take().map(JoinHandle::join);
+    }
+}
