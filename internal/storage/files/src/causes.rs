@@ -115,7 +115,7 @@ pub static DOWNLOAD_FAILS: Cause = Cause {
     severity: Severity::Warning,
     what: "The broker cannot download records that belong on its disk.",
     why: "Consumers read them from the bucket, which is slower. Their partitions are not compacted meanwhile.",
-    fix: "Remove the cause of the error. If the disk is too small, enlarge it, or let a large topic stay in the bucket:",
+    fix: "Check that the bucket answers, or that its folder is mounted. If the broker's own disk is too small, enlarge it, or let a large topic stay in the bucket:",
     command: Command::client("ottla config set --topic=TOPIC remote.storage.enable=true"),
     ends_after: None,
 };
