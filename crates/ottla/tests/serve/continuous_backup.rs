@@ -107,7 +107,8 @@ fn a_broker_that_stops_by_itself_sends_an_alert() {
     let _new = Ottla::start(site.shell.dir.path(), &["--bucket", &site.url, "--restore"]);
     assert_eq!(old.broker.exit_code(), Some(5));
     let messages = receiver.take();
-    assert!(messages.last().is_some_and(|it| it.contains("begun broker-stopped")), "{messages:?}");
+    let mut last_alerts = messages.last().expect("the broker sent no message").split(", ");
+    assert!(last_alerts.any(|it| it.strip_prefix("begun ") == Some("broker-stopped")), "{messages:?}");
     // A broker that lives for less than a minute must not look alive.
     assert_eq!(receiver.log.lock().unwrap().heartbeats, 0);
 }
