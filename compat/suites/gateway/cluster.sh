@@ -13,8 +13,8 @@ last_broker() { join 2000000000 $((port + 3)); }
 same_gateway() { LISTEN=127.0.0.1:$((port + 4)) start_gateway cluster -b "127.0.0.1:$port"; }
 
 start_kafka "$port"; join 1001 $((port + 2)); last_broker; same_gateway
-through "three brokers: " old-go
-through "three brokers: " old-python '^kafka-python 0\.9\.5'
+through "three brokers: " old-go/run
+through "three brokers: " old-python/run '^kafka-python 0\.9\.5'
 
 start=$EPOCHREALTIME
 old=(kcat -E -b "$addr" -t restarts -X api.version.request=false -X broker.version.fallback=0.9.0 -X reconnect.backoff.max.ms=500)

@@ -39,6 +39,6 @@ stop_gateway() {  # NAME
   report "gateway: $1: it stops in order" "$start" $? "$(tail -3 "$log")"
 }
 
-through() {  # PREFIX SUITE [ONLY]: runs a suite against the last gateway, and puts the prefix before the names of its checks
-  { ONLY=${3:-} OTTLA='' bash "$here/$2/run" "$addr" || result FAIL 0 "$2 ended with code $?"; } | sed -uE "s/^(PASS|FAIL|SKIP|MISS) +[0-9.]+ /&$1/"
+through() {  # PREFIX SCRIPT [ONLY]: runs the script of a suite against the last gateway, and puts the prefix before the names of its checks
+  { ONLY=${3:-} OTTLA='' bash "$here/$2" "$addr" || result FAIL 0 "$2 ended with code $?"; } | sed -uE "s/^(PASS|FAIL|SKIP|MISS) +[0-9.]+ /&$1/"
 }

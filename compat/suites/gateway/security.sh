@@ -7,10 +7,10 @@ tls=(-X security.protocol=SSL "${trust[@]}" --set "ssl.keystore.location=$(dirna
 
 printf '%s\n' sasl.mechanism=SCRAM-SHA-512 "sasl.username=$SECURED_USER" "sasl.password=$SECURED_PASSWORD" > login
 start_gateway login -b "$SECURED_SASL_SSL" -F login -X security.protocol=SASL_SSL "${trust[@]}"
-through "the gateway logs in, with TLS: " old-go 'sarama 1\.19'
+through "the gateway logs in, with TLS: " old-go/run 'sarama 1\.19'
 stop_gateway login
 start_gateway sessions -b "$SECURED_REAUTH" -F login -X security.protocol=SASL_PLAINTEXT
-through "the gateway logs in, sessions of 3 s: " old-go sarama-cluster
+through "the gateway logs in, sessions of 3 s: " old-go/run sarama-cluster
 stop_gateway sessions
 
 replace() {  # LISTENER FLAG…: the checks get a gateway instead of this listener
@@ -29,4 +29,4 @@ for listener in SASL_PLAINTEXT REAUTH; do
   "$OTTLA" topic list -b "$addr" -F login -X security.protocol=SASL_PLAINTEXT > /dev/null
   export SECURED_{,ALL_}"$listener=127.0.0.1:$((port + 1))"
 done
-through "" security/clients '^security: (sarama|confluent-kafka)'
+through "" security/clients.sh '^security: (sarama|confluent-kafka)'
