@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::site::{AUTHORIZER, Site, metric};
 use crate::http::{
-    queues::{ACCEPT, LETTERS, RELEASE, RESEND, check_continues, client, fill, post, records, work},
+    queues::{ACCEPT, LETTERS, Member, RELEASE, RESEND, check_continues, client, fill, post, records, work},
     web::Web,
 };
 
@@ -71,7 +71,9 @@ fn an_import_carries_the_pages_of_jobs_in_back_off() {
     for _ in 0..8 {
         post(&web, "/api/v1/topics/t/records", json!({"records": vec![json!({"value": "x"}); 500]}));
     }
-    work(&web, 4000, |offset| if offset % 2 == 0 { RELEASE } else { ACCEPT });
+    // The member stays, because the broker closes an unused queue without waiting for its pages.
+    let mut member = Member::join(&web);
+    member.work(4000, |offset| if offset % 2 == 0 { RELEASE } else { ACCEPT });
     let data = web.dir.path().join("ottla-data");
     let has_pages = || {
         let dump = Command::new(env!("CARGO_BIN_EXE_ottla"))

@@ -53,6 +53,19 @@ impl Member {
         self.fetch(answers, 0, 0);
     }
 
+    /// Answers this many deliveries, and returns their sorted offsets.
+    pub fn work(&mut self, count: usize, outcome: fn(i64) -> i8) -> Vec<i64> {
+        let mut all = Vec::new();
+        while all.len() < count {
+            let offsets = self.take();
+            assert!(!offsets.is_empty(), "after {} deliveries", all.len());
+            self.answer(&Vec::from_iter(offsets.iter().map(|&it| (it, outcome(it)))));
+            all.extend(offsets);
+        }
+        all.sort_unstable();
+        all
+    }
+
     fn leave(mut self) {
         assert_eq!(self.client.call(1, &heartbeat(-1)).error_code, ErrorCode::NONE);
     }
@@ -88,17 +101,9 @@ impl Member {
     }
 }
 
-/// Answers this many deliveries, and returns their sorted offsets.
+/// Lets a new member [work](Member::work), and closes its connection.
 pub fn work(web: &Web, count: usize, outcome: fn(i64) -> i8) -> Vec<i64> {
-    let (mut member, mut all) = (Member::join(web), Vec::new());
-    while all.len() < count {
-        let offsets = member.take();
-        assert!(!offsets.is_empty(), "after {} deliveries", all.len());
-        member.answer(&Vec::from_iter(offsets.iter().map(|&it| (it, outcome(it)))));
-        all.extend(offsets);
-    }
-    all.sort_unstable();
-    all
+    Member::join(web).work(count, outcome)
 }
 
 fn heartbeat(member_epoch: i32) -> ShareGroupHeartbeatRequest {
