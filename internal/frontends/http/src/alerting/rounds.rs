@@ -23,7 +23,7 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// No case ends this soon after a start, a change of the sender or an outage, because the brokers may not have met its fault again.
+/// No case ends this soon after a start, a change of the sender or an outage, because the brokers may not have detected its fault again yet.
 const GRACE: Duration = Duration::from_secs(60);
 /// Another broker measures its disk and asks its threads before it answers.
 const PEER_PATIENCE: Duration = Duration::from_secs(8);
@@ -108,14 +108,14 @@ pub(crate) async fn report_stop(services: &Services, why: String) {
     let mut last = ledger.borrow().clone();
     last.address_to(&receiver.url);
     last.hold(now);
-    // A case of this very millisecond would wait for others.
+    // The ledger delays a case that has only just appeared, so this one gets an earlier time.
     last.observe(&Report { findings, ..Report::default() }, now - 1);
     let changes = last.due(now);
     if !changes.is_empty() && post(receiver, config, &changes).await.is_ok() {
         last.confirm(now);
     }
     ledger.replace(last.clone());
-    // So the next start reports the end, and a broker that fails after each start sends only one message.
+    // With the saved ledger, the next start reports the end, and a broker that fails after each start sends only one message.
     if let Some(file) = file_of(services) {
         file.save_last(&last).await;
     }

@@ -10,7 +10,7 @@ pub(crate) struct Finding {
     pub(crate) code: String,
     /// Otherwise it is a warning.
     pub(crate) is_problem: bool,
-    /// Whether its condition also ends by the mere passing of time.
+    /// Whether its condition ends by itself after some time.
     pub(crate) expires: bool,
     pub(crate) what: String,
     pub(crate) why: String,

@@ -36,9 +36,9 @@ pub(crate) struct Ledger {
     entries: Vec<Entry>,
     /// The time at which a whole burst is allowed again.
     rested_at: i64,
-    /// The checksum of the URL that has heard the entries.
+    /// The checksum of the URL to which the entries were reported.
     receiver: u32,
-    /// How many rounds of a sender it has seen. Of two ledgers in a cluster, the one with more is newer.
+    /// How many rounds the senders have run with this ledger. Of two ledgers in a cluster, the one with more rounds is newer.
     rounds: u64,
 }
 
@@ -93,8 +93,8 @@ impl Ledger {
         }
     }
 
-    /// Combines the ledgers of two brokers. The newer one decides, or else this one. If two brokers have sent messages, the other
-    /// adds the cases that only it has reported.
+    /// Combines the ledgers of two brokers. It keeps the newer one, or this one if both are equally new. It then adds the open cases
+    /// that only the other ledger has reported, because both brokers may have sent messages.
     pub(crate) fn merge(self, other: Self) -> Self {
         if self.receiver != other.receiver {
             return self;

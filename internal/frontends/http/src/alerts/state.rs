@@ -21,7 +21,7 @@ const STEP_DOWN_TIME: Duration = Duration::from_secs(300);
 pub(crate) struct Alerts {
     pub(crate) config: AlertConfig,
     pub(crate) ledger: RefCell<Ledger>,
-    /// When the sender last asked this broker, or a future time after it has stepped down. `None` while this broker is the sender.
+    /// When the sender last asked this broker. The time is in the future if this broker has just stepped down, and `None` while it is the sender.
     asked_at: Cell<Option<Instant>>,
 }
 

@@ -19,8 +19,8 @@ const AGE_LIMIT: &str = "retention.ms";
 const SIZE_LIMIT: &str = "retention.bytes";
 const UNLIMITED: &str = "-1";
 const TIERING: &str = "remote.storage.enable";
-/// Protection would keep the copy from starting at the original's first offset, and dead letters that wait in the broker would take
-/// the offsets of the copy.
+/// The topic gets these settings after its records. With protection, the copy could not start at the original's first offset. With
+/// dead letters enabled, the letters that wait in the broker would take the offsets of the copy.
 const SET_LAST: [&str; 2] = ["deletion.protection.enable", DEAD_LETTERS_ENABLE];
 /// An ordered topic and a view take no records with offsets, and a schedule would deliver all records again.
 const LEFT_OUT: [&str; 3] = [ORDER_VIEW, ORDER_TOPIC, SCHEDULE_TARGET];
