@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ottla_storage::SHARDS;
 
 use super::{
+    brokers::hint,
     connection::{Columns, sql},
-    meta::hint,
     session::Session,
 };
 use crate::{

@@ -8,7 +8,11 @@
 //! | `connection` | one connection, and the statements for it |
 //! | `session` | the connections of an incarnation |
 //! | `writer` | the ordered, fenced changes of an incarnation |
-//! | `meta` | brokers, shards, logs and objects |
+//! | `meta` | the trait `Meta`, which calls the modules below |
+//! | `brokers` | joining, heartbeats, the roster and fencing |
+//! | `logs` | logs, objects and segments |
+//! | `deletion`, `stranded` | dead objects and left rows, and objects that nothing names |
+//! | `facts`, `findings` | facts about the whole cluster, and damage in the bucket |
 //! | `commits` | the statement that acknowledges batches |
 //! | `changes` | the tables that tell which offsets and permissions have changed |
 //! | `repeats`, `offset_cache`, `offset_rows` | commits that change no offset, the offsets in memory, and their rows |
@@ -26,12 +30,17 @@ mod additions;
 mod ambient;
 mod balance;
 mod blobs;
+mod brokers;
 mod calls;
 mod changes;
 mod commits;
 mod connection;
+mod deletion;
+mod facts;
+mod findings;
 mod groups;
 pub(crate) mod import;
+mod logs;
 mod meta;
 pub(crate) mod notice;
 mod offset_cache;
@@ -48,6 +57,7 @@ mod search_path;
 mod security;
 mod session;
 mod settings;
+mod stranded;
 mod tls;
 mod topics;
 mod transactions;

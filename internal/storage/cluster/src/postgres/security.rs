@@ -13,8 +13,8 @@ use tokio_postgres::Row;
 
 use super::{
     Postgres,
+    brokers::hint,
     connection::{Columns, Sql, bytea, column, sql},
-    meta::hint,
     settings::{raise_version, stored_fact},
 };
 

@@ -9,8 +9,8 @@ use ottla_storage::{
 
 use super::{
     Postgres,
+    brokers::hint,
     connection::{Columns, Sql, bytea, sql},
-    meta::hint,
     turns::has_turn,
 };
 

@@ -17,8 +17,8 @@ use tokio_postgres::Row;
 
 use super::{
     Postgres,
+    brokers::hint,
     connection::{Columns, Sql, bytea, column, sql},
-    meta::hint,
     settings::{raise_version, stored_fact, to_arrays},
     turns::has_turn,
 };

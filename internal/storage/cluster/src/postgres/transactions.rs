@@ -12,7 +12,7 @@ use super::{
     Postgres,
     connection::{Columns, Sql, bytea, column, sql},
     groups::limit,
-    meta::log,
+    logs::log,
     offset_rows::key,
     offsets::{with_keys, with_offsets},
 };
