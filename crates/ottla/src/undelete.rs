@@ -21,7 +21,7 @@ use ottla_server::{
 use ottla_storage_bucket::{
     Bucket, OpenError,
     cuts::{Chain, DeletedTopic, Target, deleted_topics, show_time},
-    restore::{Progress, RestoreError, RestoreOptions},
+    restore::{Progress, RestoreError, RestoreOptions, patient},
 };
 
 use crate::{args::UndeleteArgs, bucket, progress, serve::raise_file_limit, storage};
@@ -187,7 +187,7 @@ fn read_patiently<T, E: Into<RestoreError>>(
     read: impl FnOnce(&Bucket) -> Result<T, E>,
 ) -> Result<T, RestoreError> {
     let outage = Progress::default();
-    progress::show_steps(&outage, || read(&outage.patient(bucket))).map_err(Into::into)
+    progress::show_steps(&outage, || read(&patient(bucket, &outage))).map_err(Into::into)
 }
 
 /// Downloads the state on another thread, which an interruption cancels.

@@ -17,7 +17,7 @@ use super::{
     error::RestoreError,
     log_ranges::LogRanges,
     moment::read_chain,
-    progress::{Progress, Unit},
+    progress::{Progress, Unit, patient},
 };
 use crate::{
     bucket::{Bucket, BucketError},
@@ -48,7 +48,7 @@ pub fn check(
     progress: &Progress,
     report: &mut dyn FnMut(&str),
 ) -> Result<Checked, RestoreError> {
-    let bucket = &progress.patient(bucket);
+    let bucket = &patient(bucket, progress);
     check_kind(bucket)?;
     let (bases, state_file) = (bases(bucket)?, scratch.join(UNFINISHED_STATE));
     let newest = bases.last().ok_or(ChainError::NoBase)?;

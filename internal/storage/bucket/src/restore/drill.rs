@@ -12,7 +12,7 @@ use ottla_storage_state::AdoptingDb;
 
 use super::{
     LOSSES_MAX, Restore, RestoreError, RestoreOptions, Restored, newer,
-    progress::{Step, Unit},
+    progress::{Step, Unit, patient},
     topic::open_without_downloads,
 };
 use crate::bucket::{Bucket, BucketError};
@@ -50,7 +50,7 @@ pub fn open_drill(
     bucket: &Bucket,
     restore: &RestoreOptions,
 ) -> Result<OpenDrill, RestoreError> {
-    let bucket = &restore.progress.patient(bucket);
+    let bucket = &patient(bucket, &restore.progress);
     let (run, moment) = Restore::begin((&environment, options), dir, bucket, restore)?;
     let mut rows = StateDb::read_topics(&run.directory.state_file())?;
     rows.retain(|topic| topic.state == TopicState::Live);

@@ -55,7 +55,7 @@ pub use self::{
     check::{Checked, check},
     drill::{OpenDrill, ReadTopic, open_drill},
     error::RestoreError,
-    progress::Progress,
+    progress::{Progress, patient},
     topic::{OpenTopic, open_topic},
 };
 use self::{
@@ -104,7 +104,7 @@ pub fn take_over(
     bucket: &Bucket,
     restore: &RestoreOptions,
 ) -> Result<Restored, RestoreError> {
-    let bucket = &restore.progress.patient(bucket);
+    let bucket = &patient(bucket, &restore.progress);
     let (run, moment) = Restore::begin((environment, options), dir, bucket, restore)?;
     let restored = run.directory.watch(run.take_over(moment, options))?;
     tracing::info!("took over {} and restored {restored}", bucket.url());
@@ -122,7 +122,7 @@ pub fn copy_to(
     bucket: &Bucket,
     restore: &RestoreOptions,
 ) -> Result<Restored, RestoreError> {
-    let bucket = &restore.progress.patient(bucket);
+    let bucket = &patient(bucket, &restore.progress);
     let (run, moment) = Restore::begin((environment, &Options::default()), dir, bucket, restore)?;
     run.directory.watch(run.write_note(&moment, None).and_then(|()| run.finish(moment, None)))
 }

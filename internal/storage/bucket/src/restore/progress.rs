@@ -32,13 +32,13 @@ pub(super) enum Unit {
 /// The step that is shown until this is dropped.
 pub(super) struct Step<'a>(&'a Progress);
 
-impl Progress {
-    /// A handle whose requests outlast an outage, which this then shows.
-    pub fn patient(&self, bucket: &Bucket) -> Bucket {
-        let outage = self.outage.clone();
-        bucket.outlasting_outages(Arc::new(move |why| *outage.lock() = why.map(Into::into)))
-    }
+/// A handle whose requests outlast an outage, which `progress` then shows.
+pub fn patient(bucket: &Bucket, progress: &Progress) -> Bucket {
+    let outage = progress.outage.clone();
+    bucket.outlasting_outages(Arc::new(move |why| *outage.lock() = why.map(Into::into)))
+}
 
+impl Progress {
     pub(super) fn step(&self, activity: &'static str, total: u64, unit: Unit) -> Step<'_> {
         *self.count.lock() = Some(Count { activity, unit, done: 0, total });
         Step(self)

@@ -6,7 +6,7 @@ use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, TopicRow, TopicState};
 use ottla_storage_local::{Environment, LocalStorage, Options, StateDb, bucket::RemoteOptions};
 use ottla_storage_state::AdoptingDb;
 
-use super::{Restore, RestoreError, RestoreOptions, Restored};
+use super::{Restore, RestoreError, RestoreOptions, Restored, progress::patient};
 use crate::{bucket::Bucket, source::remote_options};
 
 pub struct OpenTopic {
@@ -26,7 +26,7 @@ pub fn open_topic(
     restore: &RestoreOptions,
     name: &str,
 ) -> Result<Option<OpenTopic>, RestoreError> {
-    let bucket = &restore.progress.patient(bucket);
+    let bucket = &patient(bucket, &restore.progress);
     let (run, moment) = Restore::begin((&environment, options), dir, bucket, restore)?;
     let topics = StateDb::read_topics(&run.directory.state_file())?;
     let named = |name: &str| topics.iter().find(|it| it.state == TopicState::Live && it.name == name);
