@@ -6,7 +6,8 @@ use ottla_lean::task::spawn_on;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{
-    ClusterStorage, Environment, JoinError, Options, Postgres, meta::Database, objects::IncarnationId,
+    ClusterStorage, Environment, JoinError, OffsetLimits, Options, Postgres, meta::Database,
+    objects::IncarnationId,
 };
 use ottla_storage_sim::SimHost;
 use tokio::runtime::Handle;
@@ -116,7 +117,8 @@ pub(crate) async fn open(
         }
         let database = database(config, Some(options.node.id))?;
         database.set_heartbeat_thread(for_heartbeats.clone());
-        database.set_offset_cache(config.settings.memory.lag);
+        let (cache_bytes, retention) = (config.settings.memory.lag, config.settings.offsets_retention);
+        OffsetLimits { cache_bytes, retention }.apply_to(&database);
         let environment = Environment {
             database: Arc::new(database.clone()),
             objects: objects_of(&database),

@@ -69,7 +69,7 @@ pub use offline::{
 pub use options::{Environment, Options, Spawn, StateStores};
 pub use ottla_storage_objects::{S3, S3Error, S3Options, open_bucket};
 pub use postgres::{
-    Blobs, Move, Postgres, PostgresUrlError, ServerFacts,
+    Blobs, Move, OffsetLimits, Postgres, PostgresUrlError, ServerFacts,
     activity::{ConnectionUse, HeldSnapshot, ServerActivity},
     import::{Identity, ImportError},
 };

@@ -119,6 +119,22 @@ pub struct ServerFacts {
     pub bytes: u64,
 }
 
+/// Decides how much work on committed offsets a broker saves. With the default, it reads and writes all rows.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OffsetLimits {
+    /// The memory for copies of offsets.
+    pub cache_bytes: usize,
+    /// The broker's `offsets.retention.minutes`.
+    pub retention: Duration,
+}
+
+impl OffsetLimits {
+    /// Call this once, before connecting.
+    pub fn apply_to(self, database: &Postgres) {
+        let _ = database.0.offset_limits.set(self);
+    }
+}
+
 struct Link {
     target: Target,
     /// The first session chooses it.
@@ -133,7 +149,7 @@ struct Link {
     /// Whether the tables are created if they are missing.
     may_create: bool,
     heartbeat_thread: OnceLock<Spawn>,
-    offset_cache_bytes: OnceLock<usize>,
+    offset_limits: OnceLock<OffsetLimits>,
     /// When an upload or the roster last showed that the disk is full.
     full_at: Mutex<Option<Instant>>,
     is_read_only: AtomicBool,
@@ -142,6 +158,10 @@ struct Link {
 }
 
 impl Link {
+    fn offset_limits(&self) -> OffsetLimits {
+        self.offset_limits.get().copied().unwrap_or_default()
+    }
+
     fn set_absent_standby(&self, absent: Option<Lost>) {
         *self.absent_standby.lock() = absent.map(|absent| (absent, Instant::now()));
     }
@@ -167,11 +187,6 @@ impl Postgres {
         let _ = self.0.heartbeat_thread.set(thread);
     }
 
-    /// Lets the broker keep committed offsets in this much memory. Call this once, before connecting.
-    pub fn set_offset_cache(&self, bytes: usize) {
-        let _ = self.0.offset_cache_bytes.set(bytes);
-    }
-
     fn with(url: &str, password: Option<&str>, node_id: Option<i32>) -> Result<Self, PostgresUrlError> {
         let (may_create, node_id) = (node_id.is_some(), node_id.unwrap_or(-1));
         let created_logs = AtomicU64::new(node_id.unsigned_abs().into());
@@ -184,7 +199,7 @@ impl Postgres {
             created_logs,
             may_create,
             heartbeat_thread: OnceLock::new(),
-            offset_cache_bytes: OnceLock::new(),
+            offset_limits: OnceLock::new(),
             full_at: Mutex::default(),
             is_read_only: AtomicBool::new(false),
             absent_standby: Mutex::default(),

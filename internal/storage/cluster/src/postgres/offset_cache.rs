@@ -245,7 +245,8 @@ pub(super) fn delete_unused_stamps() -> Sql {
     sql!(
         "DELETE FROM offset_stamp WHERE (group_id, created, changed) IN (
              SELECT group_id, created, changed FROM offset_stamp s
-             WHERE (SELECT true FROM group_offset WHERE group_id = s.group_id ORDER BY topic, partition LIMIT 1) IS NULL)"
+             WHERE (SELECT true FROM group_offset WHERE group_id = s.group_id ORDER BY topic, partition LIMIT 1) IS NULL
+             FOR UPDATE SKIP LOCKED)"
     )
 }
 

@@ -70,8 +70,11 @@ impl OffsetStore for Postgres {
              SET (position, leader_epoch, metadata, committed_at, expires_at) =
                  (excluded.position, excluded.leader_epoch, excluded.metadata, excluded.committed_at, excluded.expires_at)";
         let written = self.write_for(|session| {
+            let retention = session.link.offset_limits().retention;
             let commit = match session.has_change_tables {
-                true => repeats::parameters(with_offsets(repeats::COMMIT, group, &offsets), &offsets),
+                true => {
+                    repeats::parameters(with_offsets(repeats::COMMIT, group, &offsets), &offsets, retention)
+                }
                 false => with_offsets(upsert, group, &offsets),
             };
             vec![delete_pending(group, &column(&offsets, |it| it.key)), commit]
@@ -235,8 +238,8 @@ impl OffsetStore for Postgres {
     async fn tidy_offsets(&self, now: TimestampMs) -> Result<(), StateStoreError> {
         let session = self.session()?;
         if session.has_change_tables {
-            while !session.write(vec![repeats::settle(now)]).await?.is_empty() {}
-            session.write(vec![delete_unused_stamps()]).await?;
+            while !session.tidy(repeats::settle(now)).await?.is_empty() {}
+            session.tidy(delete_unused_stamps()).await?;
         }
         Ok(())
     }

@@ -7,8 +7,13 @@
 //! - The time of an offset's last commit is the later one of `committed_at` and its set's `repeated_at`.
 //! - A repeat is a change behind the fence, like any other commit.
 //! - Version 0.5.0 reads only `committed_at`. So commits write all their rows while any broker lacks `offset_repeat`.
+//! - `committed_at` is behind by at most a tenth of the retention. So a return to 0.5.0 expires no offset of a live consumer.
+//! - [`settle`] locks sets before their rows, and a commit locks them in the other order. So `settle` never waits for a lock.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    time::Duration,
+};
 
 use ottla_lean::SortedSet;
 use ottla_records::TimestampMs;
@@ -16,8 +21,9 @@ use ottla_storage::{Expiry, OffsetRow};
 
 use super::connection::{Sql, bytea, sql};
 
-/// A repeat rewrites a row of this age. That bounds the error of an older broker that joins later.
-const DELAY_MAX_MS: i64 = 3_600_000;
+/// A repeat rewrites a row that is older than this time, or than this share of the retention.
+const DELAY_MAX: Duration = Duration::from_secs(3600);
+const RETENTION_SHARE: u32 = 10;
 /// A set without a repeat for this long has probably lost its consumer.
 const IDLE_MS: i64 = 600_000;
 
@@ -49,7 +55,7 @@ pub(super) const COMMIT: &str = "WITH written AS (
 
 /// Appends the id of the set, the time of the commit, and the time of the oldest row that may stay.
 /// A commit has no id if an old client has chosen its own times.
-pub(super) fn parameters(mut commit: Sql, offsets: &[OffsetRow]) -> Sql {
+pub(super) fn parameters(mut commit: Sql, offsets: &[OffsetRow], retention: Duration) -> Sql {
     let time = offsets.first().map_or(0, |row| row.committed_at.0);
     let id = offsets.iter().all(|row| row.committed_at.0 == time && row.expires_at.is_none()).then(|| {
         // If another release hashes differently, the rows are written once more.
@@ -57,7 +63,8 @@ pub(super) fn parameters(mut commit: Sql, offsets: &[OffsetRow]) -> Sql {
         SortedSet::from_iter(offsets.iter().map(|row| row.key)).iter().for_each(|key| key.hash(&mut hasher));
         hasher.finish().cast_signed()
     });
-    commit.parameters.extend(sql!("", id, time, time.saturating_sub(DELAY_MAX_MS)).parameters);
+    let delay_ms = DELAY_MAX.min(retention / RETENTION_SHARE).as_millis() as i64;
+    commit.parameters.extend(sql!("", id, time, time.saturating_sub(delay_ms)).parameters);
     commit
 }
 
@@ -72,17 +79,30 @@ pub(super) fn renew(group: &str, expiry: Expiry) -> Sql {
 }
 
 /// Writes the times of some idle sets into their rows, and deletes the sets. Returns a row for each.
+/// A set stays if one of its rows is locked.
 pub(super) fn settle(now: TimestampMs) -> Sql {
+    macro_rules! rows_behind {
+        () => {
+            "SELECT o.group_id, topic, partition, id, repeated_at FROM group_offset o JOIN idle ON (idle.group_id, id) = (o.group_id, repeat_id)
+             WHERE o.group_id = ANY(ARRAY(SELECT group_id FROM idle)) AND committed_at < repeated_at"
+        };
+    }
     sql!(
-        "WITH idle AS (
-             DELETE FROM offset_repeat WHERE repeated_at < $1
-             AND (group_id, id) IN (SELECT group_id, id FROM offset_repeat WHERE repeated_at < $1 LIMIT 8 FOR UPDATE SKIP LOCKED)
-             RETURNING *),
-         renewed AS (
-             UPDATE group_offset o SET committed_at = repeated_at FROM idle
-             WHERE o.group_id = ANY(ARRAY(SELECT group_id FROM idle)) AND o.group_id = idle.group_id AND repeat_id = idle.id
-                 AND committed_at < repeated_at)
-         SELECT FROM idle",
+        concat!(
+            "WITH idle AS (SELECT * FROM offset_repeat WHERE repeated_at < $1 LIMIT 8 FOR UPDATE SKIP LOCKED),
+             locked AS (",
+            rows_behind!(),
+            " FOR UPDATE OF o SKIP LOCKED),
+             skipped AS (",
+            rows_behind!(),
+            " EXCEPT SELECT * FROM locked),
+             renewed AS (
+                 UPDATE group_offset o SET committed_at = repeated_at FROM locked
+                 WHERE o.group_id = ANY(ARRAY(SELECT group_id FROM idle))
+                     AND (o.group_id, o.topic, o.partition) = (locked.group_id, locked.topic, locked.partition))
+             DELETE FROM offset_repeat WHERE (group_id, id) IN (SELECT group_id, id FROM idle EXCEPT SELECT group_id, id FROM skipped)
+             RETURNING id"
+        ),
         now.0.saturating_sub(IDLE_MS),
     )
 }

@@ -137,7 +137,7 @@ impl Session {
             has_commit_tables,
             has_change_tables,
         } = opened;
-        let offsets = OffsetCache::new(link.offset_cache_bytes.get().copied().unwrap_or(0));
+        let offsets = OffsetCache::new(link.offset_limits().cache_bytes);
         let ((writes, jobs), ending) = (mpsc::unbounded_channel(), login.server.closer.0.clone());
         spawn(writer::run(writer, incarnation, jobs, ending.clone()));
         Arc::new_cyclic(|this| Self {
@@ -230,8 +230,22 @@ impl Session {
         &self,
         statements: Vec<Sql>,
     ) -> BoxFuture<'static, Result<Vec<Row>, StateStoreError>> {
+        self.enqueue(statements, false)
+    }
+
+    /// Like [`write`](Self::write), for a change of rows that other brokers write. Later changes may overtake it.
+    /// The statement must skip locked rows: see [`Job::is_last`].
+    pub(super) async fn tidy(&self, statement: Sql) -> Result<Vec<Row>, StateStoreError> {
+        self.enqueue(vec![statement], true).await
+    }
+
+    fn enqueue(
+        &self,
+        statements: Vec<Sql>,
+        is_last: bool,
+    ) -> BoxFuture<'static, Result<Vec<Row>, StateStoreError>> {
         let (answer, answered) = oneshot::channel();
-        let _ = self.writes.send(Job { statements, answer });
+        let _ = self.writes.send(Job { statements, is_last, answer });
         let ending = self.ending.subscribe();
         Box::pin(async move {
             let ended = || ending.borrow().clone().unwrap_or_else(|| Lost("the connection is closed".into()));

@@ -6,6 +6,7 @@ use futures_util::{
     FutureExt,
     future::{MaybeDone, maybe_done},
 };
+use ottla_lean::LeanSort;
 use ottla_storage::StateStoreError;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -28,6 +29,8 @@ const ATTEMPTS: usize = 5;
 /// One change.
 pub(super) struct Job {
     pub(super) statements: Vec<Sql>,
+    /// Whether it runs at the end of its transaction. If it waits for no lock either, its locks cannot cause a deadlock.
+    pub(super) is_last: bool,
     pub(super) answer: oneshot::Sender<Result<Vec<Row>, StateStoreError>>,
 }
 
@@ -48,6 +51,7 @@ pub(super) async fn run(
 ) {
     let mut jobs = Vec::new();
     while queue.recv_many(&mut jobs, JOBS_MAX).await > 0 {
+        jobs.lean_sort_by_key(|job| job.is_last);
         let written = timeout(CALL_MAX, write(&connection, incarnation, &mut jobs)).await;
         if let Err(lost) = written.unwrap_or_else(|_| Err(too_slow(CALL_MAX))) {
             end(&ending, lost);

@@ -1,13 +1,15 @@
 //! Brokers write and read only the offsets that have changed.
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
+use futures_util::FutureExt;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{Expirable, Expiry, GroupStore, OffsetKey, OffsetRow, OffsetStore};
+use ottla_storage_cluster::OffsetLimits;
 
 use super::{
     counting::CountingServer,
-    site::{Member, POSTGRES, Site, in_time},
+    site::{Member, OFFSET_LIMITS, POSTGRES, Site, in_time},
 };
 
 const HOUR: i64 = 3_600_000;
@@ -120,7 +122,7 @@ async fn a_review_of_idle_groups_reads_only_the_changed_rows() {
 async fn all_brokers_know_the_time_of_a_repeat_in_each_partition() {
     let site = Site::new();
     let (writer, reader, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
-    let uncached = Member::with_offset_cache(&site.url, 3, 0).await;
+    let uncached = Member::with_limits(&site.url, 3, OffsetLimits { cache_bytes: 0, ..OFFSET_LIMITS }).await;
     let check = async |expected: [i64; 4], written: &str| {
         assert_eq!((times(&reader).await, times(&uncached).await), (expected.into(), expected.into()));
         assert_eq!(observer.sql(WRITTEN).await, written);
@@ -159,6 +161,62 @@ async fn a_repeat_delays_the_expiry_on_another_broker() {
     }
     next.stores.tidy_offsets(TimestampMs(HOUR)).await.unwrap();
     assert_eq!(observer.sql("SELECT id FROM offset_repeat UNION SELECT created FROM offset_stamp").await, "");
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn the_time_that_an_older_broker_reads_is_behind_by_at_most_a_tenth_of_the_retention() {
+    let site = Site::new();
+    let limits = OffsetLimits { retention: Duration::from_secs(600), ..OFFSET_LIMITS };
+    let (member, observer) = (Member::with_limits(&site.url, 1, limits).await, site.observer().await);
+    for (time, written) in [(0, "0"), (60_000, "0"), (60_001, "60001"), (65_000, "60001")] {
+        commit(&member, 0..1, 7, time).await;
+        assert_eq!((times(&member).await, observer.sql(WRITTEN).await), (vec![time], written.into()));
+    }
+}
+
+/// The observer takes the locks of a commit: first a row, and then its set.
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn tidying_waits_for_no_commit_and_loses_no_time() {
+    let site = Site::new();
+    let (member, slow) = (site.join(1).await, site.observer().await);
+    for time in [1, 2] {
+        commit(&member, 0..2, 7, time).await;
+        commit(&member, 2..3, 7, time).await;
+    }
+    member.stores.commit_offsets("gone", rows(0..1, 7, 1)).await.unwrap();
+    member.stores.delete_offsets_of_group("gone").await.unwrap();
+    let left = "SELECT count(*) FROM offset_repeat UNION ALL SELECT count(*) FROM offset_stamp WHERE group_id = 'gone'";
+    slow.sql("BEGIN; SELECT FROM group_offset WHERE partition = 0 FOR UPDATE").await;
+    slow.sql("SELECT FROM offset_stamp WHERE group_id = 'gone' FOR UPDATE").await;
+    in_time(member.stores.tidy_offsets(TimestampMs(HOUR))).await.unwrap();
+    slow.sql("SELECT FROM offset_repeat FOR UPDATE NOWAIT; COMMIT").await;
+    assert_eq!((slow.sql(WRITTEN).await, slow.sql(left).await), ("1 2 2".into(), "1 1".into()));
+    assert_eq!(times(&member).await, [2, 2, 2]);
+    member.stores.tidy_offsets(TimestampMs(HOUR)).await.unwrap();
+    assert_eq!((slow.sql(WRITTEN).await, slow.sql(left).await), ("2 2 2".into(), "0 0".into()));
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_commit_that_waits_holds_no_lock_of_tidying() {
+    let site = Site::new();
+    let (member, slow, observer) = (site.join(1).await, site.observer().await, site.observer().await);
+    for time in [1, 2] {
+        commit(&member, 0..1, 7, time).await;
+    }
+    member.stores.commit_offsets("other", rows(0..1, 7, 1)).await.unwrap();
+    slow.sql("BEGIN; SELECT FROM group_offset WHERE group_id = 'other' FOR UPDATE").await;
+    // Both changes are queued before the writer runs, so they share a transaction.
+    let mut tidying = member.stores.tidy_offsets(TimestampMs(HOUR));
+    assert!((&mut tidying).now_or_never().is_none());
+    let committing = member.stores.commit_offsets("other", rows(0..1, 8, HOUR));
+    observer.until_blocked(1).await;
+    slow.sql("SELECT FROM group_offset WHERE group_id = 'g' FOR UPDATE NOWAIT; COMMIT").await;
+    in_time(committing).await.unwrap();
+    in_time(tidying).await.unwrap();
+    assert_eq!(times(&member).await, [2]);
 }
 
 #[tokio::test]
@@ -217,7 +275,8 @@ async fn a_slow_writer_blocks_no_commit_and_is_not_missed() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_group_that_outgrows_the_cache_is_read_from_the_table() {
     let site = Site::new();
-    let member = Member::with_offset_cache(&site.url, 1, 100_000).await;
+    let member =
+        Member::with_limits(&site.url, 1, OffsetLimits { cache_bytes: 100_000, ..OFFSET_LIMITS }).await;
     for (count, metadata) in [(10, "x"), (1500, ""), (2500, "x")] {
         let mut rows = rows(0..count, 7, 1);
         rows.iter_mut().for_each(|it| it.metadata = metadata.into());

@@ -13,7 +13,7 @@ use ottla_storage::{
     AppendError, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
 };
 use ottla_storage_cluster::{
-    ClusterStorage, Environment, JoinError, Options, Postgres, S3, S3Options,
+    ClusterStorage, Environment, JoinError, OffsetLimits, Options, Postgres, S3, S3Options,
     meta::{Condition, Database, Meta, ObjectRow, ShardSet},
     objects::{IncarnationId, ObjectId},
 };
@@ -30,7 +30,8 @@ pub static POSTGRES: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer:
 pub static MINIO: LazyLock<S3Server> = LazyLock::new(S3Server::start);
 
 /// A broker has this much with the default budget.
-const OFFSET_CACHE_BYTES: usize = 16 << 20;
+pub const OFFSET_LIMITS: OffsetLimits =
+    OffsetLimits { cache_bytes: 16 << 20, retention: Duration::from_secs(7 * 24 * 3600) };
 
 pub struct Site {
     pub database: String,
@@ -66,7 +67,7 @@ impl Site {
 
     pub async fn try_open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
         let postgres = Postgres::new(&self.url, None, options.node.id).unwrap();
-        postgres.set_offset_cache(OFFSET_CACHE_BYTES);
+        OFFSET_LIMITS.apply_to(&postgres);
         self.try_open_with(postgres, options).await
     }
 
@@ -109,14 +110,14 @@ impl Site {
 
 impl Member {
     pub async fn join(url: &str, number: i32) -> Self {
-        Self::with_offset_cache(url, number, OFFSET_CACHE_BYTES).await
+        Self::with_limits(url, number, OFFSET_LIMITS).await
     }
 
-    pub async fn with_offset_cache(url: &str, number: i32, cache_bytes: usize) -> Self {
+    pub async fn with_limits(url: &str, number: i32, limits: OffsetLimits) -> Self {
         // Both halves of the number matter for the advisory lock.
         let incarnation = IncarnationId(0x7fff_fff0_ffff_ff00 + i64::from(number));
         let stores = Postgres::new(url, None, number).unwrap();
-        stores.set_offset_cache(cache_bytes);
+        limits.apply_to(&stores);
         let meta = stores.connect(incarnation).await.unwrap();
         assert!(meta.join(&Node { id: number, ..Node::default() }, Condition::Normal).await.unwrap());
         Self { incarnation, meta, stores }
