@@ -10,7 +10,7 @@
 //! | condense | short runs in rows, while the bucket fails | the index has space for more small batches. The new object is a row too |
 //!
 //! Each join copies its bytes once more. So a merge for the sake of the index begins late, and must free a good part of it.
-//! The number of copies then grows slowly, even if the index has only a few entries for each log.
+//! The number of copies then grows slowly, unless the index has only about two entries for each log.
 
 use std::{mem, ops::RangeInclusive, time::Duration};
 
@@ -367,15 +367,19 @@ impl MergeInput<'_> {
 
     /// The levels whose short runs are worth joining, in order. Each comes with the number of runs that this can save.
     fn crowded_levels(&self, rule: Joining) -> impl Iterator<Item = (u8, usize)> {
-        // For each level, the number of joinable runs, and of their logs.
-        let mut levels: SortedMap<u8, (usize, usize)> = SortedMap::new();
-        for (_, content) in self.logs(LogId(0)) {
-            let top = content.runs.iter().map(|placed| placed.level).max().unwrap_or(0);
-            // Otherwise fresh runs are sorted, and not joined.
-            for level in u8::from(!rule.only_rows)..=top {
-                let count = joinable(self.state, content, level..=level, rule).count();
-                let (runs, logs) = levels.entry(level).or_default();
-                (*runs, *logs) = (*runs + count, *logs + usize::from(count > 0));
+        // For each level, the number of joinable runs, the number of their logs, and the last of these logs.
+        // Each relief can add a level, so this reads each run only once.
+        let mut levels: SortedMap<u8, (usize, usize, Option<LogId>)> = SortedMap::new();
+        for (log, content) in self.logs(LogId(0)) {
+            for (at, &Placed { level, .. }) in content.runs.iter().enumerate() {
+                // Otherwise fresh runs are sorted, and not joined.
+                if (level > 0 || rule.only_rows)
+                    && is_joinable(self.state, content, at, &(level..=level), rule)
+                {
+                    let (runs, logs, last_log) = levels.entry(level).or_default();
+                    *runs += 1;
+                    *logs += usize::from(last_log.replace(log) != Some(log));
+                }
             }
         }
         // While the bucket fails, no other rule frees the index.
@@ -383,8 +387,8 @@ impl MergeInput<'_> {
         let least = if is_urgent { 2 } else { JOIN_RUNS.min(self.upkeep.options.merge_objects) };
         levels
             .into_iter()
-            .filter(move |(_, (runs, logs))| *runs > 0 && *runs >= logs * least)
-            .map(|(level, (runs, logs))| (level, runs - logs))
+            .filter(move |(_, (runs, logs, _))| *runs >= logs * least)
+            .map(|(level, (runs, logs, _))| (level, runs - logs))
     }
 }
 
@@ -451,12 +455,22 @@ fn joinable<'a>(
     levels: RangeInclusive<u8>,
     rule: Joining,
 ) -> impl Iterator<Item = &'a Placed> {
-    let is_wanted = move |at: usize| content.runs.get(at).is_some_and(|it| levels.contains(&it.level));
-    let joins_next =
-        move |at: usize| is_wanted(at) && is_wanted(at + 1) && joint(state, content, at, rule).is_some();
     (0..content.runs.len())
-        .filter(move |at| joins_next(*at) || joins_next(at.wrapping_sub(1)))
+        .filter(move |at| is_joinable(state, content, *at, &levels, rule))
         .map(|at| &content.runs[at])
+}
+
+fn is_joinable(
+    state: &Owners,
+    content: &Content,
+    at: usize,
+    levels: &RangeInclusive<u8>,
+    rule: Joining,
+) -> bool {
+    let is_wanted = |at: usize| content.runs.get(at).is_some_and(|it| levels.contains(&it.level));
+    let joins_next =
+        |at: usize| is_wanted(at) && is_wanted(at + 1) && joint(state, content, at, rule).is_some();
+    joins_next(at) || joins_next(at.wrapping_sub(1))
 }
 
 /// Divides runs into jobs of this size. Also returns the log of the first run that did not fit into the plan.

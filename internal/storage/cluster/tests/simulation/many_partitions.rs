@@ -93,6 +93,13 @@ impl WideLoad {
             updates: self.cluster.take_work().log_updates * self.scale / minutes,
         }
     }
+
+    async fn assert_complete(&self) {
+        for (log, count) in self.logs.iter().step_by(50) {
+            assert_eq!(self.broker.numbers(*log).await.len(), *count as usize);
+        }
+        assert_eq!(self.cluster.check().await.unwrap().problems, [].into());
+    }
 }
 
 async fn assert_cheap(scale: usize) {
@@ -101,10 +108,7 @@ async fn assert_cheap(scale: usize) {
         let cost = load.run(1).await;
         println!("idempotent {is_idempotent}: {cost:?}");
         assert!(cost.moved_mb <= 100 && cost.updates <= 30_000, "{cost:?}");
-        for (log, count) in load.logs.iter().step_by(50) {
-            assert_eq!(load.broker.numbers(*log).await.len(), *count as usize);
-        }
-        assert_eq!(load.cluster.check().await.unwrap().problems, [].into());
+        load.assert_complete().await;
     }
 }
 
@@ -122,9 +126,19 @@ async fn merging_at_full_size() {
 #[tokio::test(start_paused = true)]
 #[ignore = "a measurement that takes a minute"]
 async fn merging_for_half_an_hour() {
-    for partitions in [2000, 8000] {
+    for partitions in [2000, 8000, 16_000] {
         let cost = WideLoad::start(partitions, 20, false).await.run(30).await;
         println!("{partitions} partitions: {cost:?}");
+    }
+}
+
+/// The index has about five entries for each partition, two, and less than one.
+#[tokio::test(start_paused = true)]
+async fn a_producer_keeps_its_pace_with_few_entries_for_each_partition() {
+    for partitions in [16_000, 40_000, 100_000] {
+        let mut load = WideLoad::start(partitions, 100, false).await;
+        load.run(1).await;
+        load.assert_complete().await;
     }
 }
 
