@@ -1,25 +1,35 @@
 //! Where clients fetch. The broker judges a member that never commits by this position, and sees when a consumer skips to the end.
 //!
 //! A fetch names no group. So a position belongs to a client id at an address, which a member of a group has too.
+//!
+//! The clients of a deleted topic get positions in the next topic of that name, which show whether they leave out its first records.
 
 use std::{
-    collections::{HashMap, HashSet, hash_map::Entry},
+    collections::{HashMap, HashSet, VecDeque, hash_map::Entry},
+    mem,
+    sync::Arc,
     time::Duration,
 };
 
+use ottla_health::consumers::DAY_MS;
 use ottla_records::{LogId, Offset, crc::crc32c};
 use parking_lot::Mutex;
 
-use crate::{metrics::ClientNames, notebook::PairKey};
+use crate::{Topic, Topics, metrics::ClientNames, notebook::PairKey};
 
 /// About how much memory a position takes.
-pub(crate) const POSITION_BYTES: usize = 200;
+pub(crate) const POSITION_BYTES: usize = 232;
 /// A client that fetches the same records this often has not got past them.
 const REPEATS_MIN: u32 = 2;
 /// A client that fails and starts again returns within this time.
 const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// The most skips of a log between two reviews.
 const SKIPS_MAX: usize = 16;
+/// The most positions in deleted topics, and how long they wait for a new topic.
+const OLD_POSITIONS_MAX: usize = 4096;
+const OLD_POSITION_AGE_MAX: Duration = Duration::from_millis(DAY_MS as u64);
+/// A client has run through a deletion if it has fetched within this time before.
+const RUNNING_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// A client id at an address.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -44,17 +54,31 @@ pub(crate) struct FetchPositions {
     pub(crate) starts: Mutex<HashMap<PairKey, Fetcher>>,
     /// It has an entry for each log in which a group lacks a valid commit. Its lock comes second.
     skips: Mutex<HashMap<LogId, Vec<Skip>>>,
+    /// The latest deletion comes last. Its lock comes before that of `all`.
+    old: Mutex<VecDeque<OldPosition>>,
 }
 
-/// A client has asked for the end of a log, and has gone on from there.
+/// A client that was fetching from a partition at the deletion of its topic.
+struct OldPosition {
+    topic: Arc<str>,
+    partition: i32,
+    fetcher: Fetcher,
+    deleted_at: Duration,
+}
+
+/// A client has begun to read a log at `to`, and has left out the records before.
 #[derive(Clone, Copy)]
 pub(crate) struct Skip {
     pub(crate) fetcher: Fetcher,
     pub(crate) to: Offset,
-    at: Duration,
+    pub(crate) at: Duration,
 }
 
 pub(crate) struct Position {
+    /// Whether the client comes from a deleted topic of the same name, and has not fetched here yet.
+    is_from_deleted: bool,
+    /// The lowest offset from which such a client has fetched, unless that is 0, and the time of its first fetch.
+    late_start: Option<(Offset, Duration)>,
     /// `None` until its first fetch.
     reached: Option<Offset>,
     /// The end of the log, if the client has asked for it since its last fetch.
@@ -125,6 +149,67 @@ impl FetchPositions {
         }
     }
 
+    /// Remembers the clients of deleted topics. Call it just before the topics go from the catalog.
+    pub(crate) fn note_deleted(&self, deleted: &[Arc<Topic>], now: Duration) {
+        let logs = deleted
+            .iter()
+            .flat_map(|it| (0..).zip(&it.partitions).map(move |(at, log)| (log.id(), (it, at))));
+        let logs: HashMap<_, _> = logs.collect();
+        if logs.is_empty() {
+            return;
+        }
+        let mut old = self.old.lock();
+        for (&(log, fetcher), position) in self.all.lock().iter() {
+            if let Some(&(topic, partition)) = logs.get(&log)
+                && now <= position.fetched_at + RUNNING_PAUSE_MAX
+            {
+                if old.len() >= OLD_POSITIONS_MAX {
+                    old.pop_front();
+                }
+                old.push_back(OldPosition { topic: topic.name.clone(), partition, fetcher, deleted_at: now });
+            }
+        }
+    }
+
+    /// Gives those clients positions in the new topics of the same names. Call it before any client can see `topics`.
+    pub(crate) fn note_topics(&self, topics: &Topics, now: Duration) {
+        self.old.lock().retain(|it| {
+            if now > it.deleted_at + OLD_POSITION_AGE_MAX {
+                return false;
+            }
+            let Some(topic) = topics.named(&it.topic) else { return true };
+            if let Some(log) = topic.partition(it.partition) {
+                let position = Position { is_from_deleted: true, ..Position::new(now) };
+                self.all.lock().insert((log.id(), it.fetcher), position);
+            }
+            false
+        });
+    }
+
+    /// The clients of deleted topics that have left out the first records of a new one.
+    pub(crate) fn late_starts(&self) -> HashMap<LogId, Vec<Skip>> {
+        let mut starts = HashMap::<_, Vec<_>>::new();
+        for (&(log, fetcher), position) in self.all.lock().iter() {
+            if let Some((to, at)) = position.late_start {
+                starts.entry(log).or_default().push(Skip { fetcher, to, at });
+            }
+        }
+        starts
+    }
+
+    /// Stops watching where a client of a deleted topic has begun. Returns that offset, unless the client has gone back to the start.
+    pub(crate) fn take_late_start(&self, log: LogId, fetcher: Fetcher) -> Option<Offset> {
+        self.all.lock().get_mut(&(log, fetcher))?.late_start.take().map(|(to, _)| to)
+    }
+
+    /// An undelete has brought the old records back, so the old positions are right.
+    pub(crate) fn note_restored(&self, topic: &Topic) {
+        let logs: HashSet<_> = topic.partitions.iter().map(|log| log.id()).collect();
+        for (_, position) in self.all.lock().iter_mut().filter(|((log, _), _)| logs.contains(log)) {
+            (position.is_from_deleted, position.late_start) = (false, None);
+        }
+    }
+
     pub(crate) fn skips(&self, log: LogId) -> Vec<Skip> {
         self.skips.lock().get(&log).cloned().unwrap_or_default()
     }
@@ -152,6 +237,8 @@ impl FetchPositions {
 impl Position {
     fn new(now: Duration) -> Self {
         Self {
+            is_from_deleted: false,
+            late_start: None,
             reached: None,
             offered_end: None,
             last_from: Offset(-1),
@@ -160,6 +247,10 @@ impl Position {
             fetched_at: now,
             reviewed_end: Offset::ZERO,
         }
+    }
+
+    pub(crate) fn has_late_start(&self) -> bool {
+        self.late_start.is_some()
     }
 
     /// The first offset that the client has not got past.
@@ -177,6 +268,8 @@ impl Position {
     }
 
     fn follow(&mut self, Fetched { from, reached, is_eventful, .. }: Fetched, now: Duration) {
+        let start = if mem::take(&mut self.is_from_deleted) { Some((from, now)) } else { self.late_start };
+        self.late_start = start.map(|(to, at)| (to.min(from), at)).filter(|(to, _)| *to > Offset::ZERO);
         if is_eventful && from <= self.last_from {
             self.repeat = match self.repeat.filter(|it| now <= it.last_at + REPEAT_PAUSE_MAX) {
                 Some(it) if it.from == from => {

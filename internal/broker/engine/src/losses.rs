@@ -188,6 +188,7 @@ pub(crate) async fn note_restored(
         env.notebook.change(Change::Restored(deleted));
     }
     env.notebook.change(Change::Survived(deleted));
+    env.fetch_positions.note_restored(restored);
     publish(env, topics);
     env.notebook.synchronize().await.map(|()| records)
 }
@@ -278,6 +279,11 @@ fn describe(env: &Env, Loss { group, topic, cause, records, is_partial, at, .. }
         }
         LossCause::Skip => {
             return format!("a consumer has started at the end of topic {topic}, and skipped {records}");
+        }
+        LossCause::OldPosition => {
+            return format!(
+                "topic {topic} was created again, and a running consumer has skipped {records} at its start"
+            );
         }
         LossCause::DeletedTopic => {
             let left_ms = restorable_until(env, *at).map(|until| until.0 - env.clock.wall().0);

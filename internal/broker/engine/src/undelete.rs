@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Broker, Topic,
-    groups::{GroupError, Groups},
+    groups::{GroupError, Groups, Restart},
     internal::MARK_PREFIX,
     losses,
     operator::OperatorError,
@@ -77,7 +77,8 @@ pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Res
             let rows = (0..)
                 .zip(&topic.partitions)
                 .map(|(number, log)| row(broker, &topic, number, log.bounds().log_start));
-            return Ok(json!(groups.restart_at(&group, rows.collect()).await.map_err(unavailable)?));
+            let had_members = groups.restart_at(&group, rows.collect(), Restart::Undelete).await;
+            return Ok(json!(had_members.map_err(unavailable)?));
         }
         UndeleteCall::BeginGroup { group, topic, partitions } => {
             begin_group(broker, groups, &group, &*find(topic)?, &partitions).await.map_err(unavailable)?;

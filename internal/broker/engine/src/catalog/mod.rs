@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `requests` | the request for a new topic, and the errors of all changes |
 //! | `create`, `alter`, `delete` | the changes |
+//! | `readers` | notes the groups that are reading a topic at its deletion |
 //! | `ordered` | ordered topics and their views |
 //! | `memory` | the limits for the memory of topics |
 //!
@@ -15,6 +16,7 @@ mod create;
 mod delete;
 mod memory;
 mod ordered;
+mod readers;
 mod requests;
 
 use std::sync::{Arc, OnceLock};
@@ -24,6 +26,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 pub(crate) use self::ordered::prepare_stored_views;
+use self::readers::ReadTopics;
 pub use self::requests::{
     AddPartitionsError, AlterError, CreateError, DeleteError, TopicOutcome, TopicRequest,
 };
@@ -38,13 +41,16 @@ pub struct Catalog {
     pub(crate) own_topics: Mutex<Vec<TopicId>>,
     /// The memory that the host allows for topics.
     host_limit: OnceLock<usize>,
+    /// The owner of the groups sets it, because only a protocol adapter can read subscriptions.
+    pub(crate) read_topics: OnceLock<ReadTopics>,
 }
 
 impl Catalog {
     pub(crate) fn new(env: Arc<Env>) -> Self {
         let (topics, topic_changes) =
             (RwLock::new(Arc::new(Topics::new([], Vec::new()))), watch::Sender::new(0));
-        Self { env, topics, topic_changes, own_topics: Mutex::default(), host_limit: OnceLock::new() }
+        let (own_topics, host_limit, read_topics) = Default::default();
+        Self { env, topics, topic_changes, own_topics, host_limit, read_topics }
     }
 
     /// Takes the topics that the start has found.
@@ -68,6 +74,10 @@ impl Catalog {
 
     /// Changes the topics that clients see. They are copied only if a reader still holds the snapshot.
     pub(crate) fn publish(&self, change: impl FnOnce(&mut Topics)) {
+        let change = |topics: &mut Topics| {
+            change(topics);
+            self.env.fetch_positions.note_topics(topics, self.env.clock.monotonic());
+        };
         let mut current = self.topics.write();
         if let Some(topics) = Arc::get_mut(&mut current) {
             change(topics);

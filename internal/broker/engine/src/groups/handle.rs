@@ -19,6 +19,7 @@ use super::{
     step::{Requester, Step, StepContext},
     table::{Message, Table, Work},
 };
+use crate::notebook::Change;
 
 /// How many groups are read from the store at a time.
 const LIST_PAGE: usize = 1000;
@@ -96,7 +97,12 @@ impl Groups {
             Ok(())
         })
         .await?;
-        self.parts().env.conditions.forget(&Named::Group(group.into()));
+        let env = &self.parts().env;
+        env.conditions.forget(&Named::Group(group.into()));
+        // A new topic must not bring the group back.
+        let readers =
+            Vec::from_iter(env.notebook.pages().readers.iter().filter(|it| it.group == group).cloned());
+        readers.into_iter().for_each(|it| env.notebook.change(Change::RemoveReader(it)));
         Ok(())
     }
 

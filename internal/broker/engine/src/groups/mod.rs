@@ -18,6 +18,7 @@
 //! | `settings` | the settings of groups |
 //! | `patterns` | regular expressions in subscriptions, and the topics they match |
 //! | `pattern_syntax` | their syntax, which is RE2/J's |
+//! | `restarts` | moves the readers of a deleted topic to the start of the next topic of that name |
 //! | `expiry` | the deletion of expired offsets |
 //! | `memory` | the memory budget of groups |
 //! | `documents` | groups as rows of the state database and back |
@@ -51,6 +52,7 @@ mod parts;
 #[doc(hidden)]
 pub mod pattern_syntax;
 mod patterns;
+mod restarts;
 mod scheduler;
 mod settings;
 mod share_group;
@@ -70,6 +72,7 @@ pub(crate) use documents::{read_classic, read_consumer};
 pub use error::GroupError;
 pub use group::GroupOverview;
 pub use handle::Groups;
+pub(crate) use offsets::Restart;
 pub use owner::Owner;
 pub use parts::GroupParts;
 pub use patterns::Subscriber;

@@ -14,6 +14,15 @@ use super::{
     handle::Groups,
 };
 
+/// The reason for [`Groups::restart_at`].
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Restart {
+    /// A group without members that read the topic moves only in the partitions in which it has an offset.
+    Undelete,
+    /// The group always moves in all partitions, because a consumer may leave its group while its topic is missing.
+    NewTopic,
+}
+
 impl Groups {
     /// Commits offsets (OffsetCommit). They are durable when this returns. After an error, none is committed, unless the
     /// error is [`GroupError::TopicReplaced`] or a failure of the store.
@@ -50,12 +59,12 @@ impl Groups {
     /// Moves a group to these offsets, which belong to one topic. Returns whether it had members that may read the topic.
     ///
     /// Such members are removed in the same step, so that they cannot commit their positions again. They join again by themselves.
-    /// A group without them moves only in the partitions in which it has an offset.
     #[boxed]
     pub(crate) async fn restart_at(
         &self,
         group: &str,
         mut offsets: Vec<OffsetRow>,
+        why: Restart,
     ) -> Result<bool, GroupError> {
         let present = self.fetch_offsets(group, None, offsets.iter().map(|it| it.key).collect()).await?;
         let (sender, begun) = oneshot::channel();
@@ -68,7 +77,7 @@ impl Groups {
             if offsets.first().is_some_and(|it| subscription.may_have(&it.topic_name)) {
                 members = group.machine.describe(&step.topics()).into_committers();
             }
-            if members.is_empty() {
+            if members.is_empty() && why == Restart::Undelete {
                 offsets.retain(|row| present.iter().any(|it| it.key == row.key));
             }
             let parts = &step.context.parts;
@@ -81,7 +90,10 @@ impl Groups {
                 step.reply_to_waiting(vec![(token, classic::Answer::Left(Vec::new()))]);
                 return Ok(());
             }
-            let reason = Some("an undelete has moved the group's offsets");
+            let reason = Some(match why {
+                Restart::Undelete => "an undelete has moved the group's offsets",
+                Restart::NewTopic => "a topic of the group was deleted and created again",
+            });
             let leaving = members.iter().map(|it| classic::Leaving {
                 member_id: it.as_str(),
                 instance_id: None,

@@ -118,6 +118,10 @@ pub(super) enum Event {
     Adopted,
     /// The check for expired offsets has ended.
     Swept,
+    /// The readers of deleted topics have been moved, or a part of that has failed.
+    Restarted {
+        is_complete: bool,
+    },
 }
 
 pub(super) struct Step<'a> {

@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::{
     notes::Notes,
-    pages::{Basis, Change, Deletion, GroupKey, Loss, LossCause, Pages, PairKey, Tracked},
+    pages::{Basis, Change, Deletion, GroupKey, Loss, LossCause, Pages, PairKey, Reader, Tracked},
 };
 use crate::Ownership;
 
@@ -54,8 +54,17 @@ impl Notebook {
 
     /// Stores the pending changes, and reads those of other brokers. If it is dropped, a later call may count a loss twice.
     pub(crate) async fn synchronize(&self) -> Result<(), StateStoreError> {
+        self.synchronize_to(self.notes.ownership.view().versions.settings).await
+    }
+
+    /// The same, and it also reads the changes that the broker's view of the cluster does not show yet.
+    pub(crate) async fn catch_up(&self) -> Result<(), StateStoreError> {
+        self.synchronize_to(self.notes.ownership.peers().versions().await?.settings).await
+    }
+
+    async fn synchronize_to(&self, current: u64) -> Result<(), StateStoreError> {
         let mut version = self.version.lock().await;
-        let (changes, current) = (self.pending.lock().clone(), self.notes.ownership.view().versions.settings);
+        let changes = self.pending.lock().clone();
         if changes.is_empty() && *version == Some(current) {
             return Ok(());
         }

@@ -11,6 +11,8 @@ const LOSSES_MAX: usize = 300;
 const ENTRIES_MAX: usize = 1000;
 const LOG_STARTS_MAX: usize = 10_000;
 const DELETED_TOPICS_MAX: usize = 200;
+/// The most bytes in the names of all readers. The id of a group can have 32 KiB.
+const READER_BYTES_MAX: usize = 128 << 10;
 /// A loss is remembered for this long, so that the next one of a stopped group is no news.
 const LOSS_MEMORY_MS: i64 = 8 * DAY_MS;
 
@@ -27,6 +29,18 @@ pub(crate) struct Pages {
     pub(crate) habits: BTreeMap<PairKey, Habit>,
     /// The topics that a backup still has. The latest deletion comes last.
     pub(crate) deleted_topics: Vec<Deletion>,
+    /// The latest deletion comes last.
+    pub(crate) readers: Vec<Reader>,
+}
+
+/// A group whose members were reading a topic at its deletion. It must begin the next topic of that name at the first record.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub(crate) struct Reader {
+    pub(crate) group: String,
+    pub(crate) topic: String,
+    /// The id of the deleted topic.
+    pub(crate) topic_id: [u8; 16],
+    pub(crate) at: i64,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -79,7 +93,7 @@ pub(crate) enum Basis {
 /// The records that a group has lost in a topic by one cause.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Loss {
-    /// `None` for a loss of the topic itself: by the disk limit in a protected topic, or by an undelete.
+    /// `None` for a loss of the topic itself: by the disk limit in a protected topic, by an undelete, or by a client's old position.
     pub(crate) group: Option<String>,
     pub(crate) topic: String,
     pub(crate) topic_id: [u8; 16],
@@ -107,6 +121,8 @@ pub(crate) enum LossCause {
     RestoredTopic,
     /// A consumer without a valid offset has started at the end.
     Skip,
+    /// A client that was fetching from a deleted topic has left out the first records of the next topic of that name.
+    OldPosition,
     /// The restore point of an undelete lacks the last records of the topic.
     Undelete,
 }
@@ -124,6 +140,8 @@ pub(crate) enum Change {
     Habit(PairKey, Option<Habit>),
     DeletedTopic(Deletion),
     Restored(TopicId),
+    AddReader(Reader),
+    RemoveReader(Reader),
 }
 
 impl GroupKey {
@@ -165,6 +183,13 @@ impl Loss {
     }
 }
 
+impl Reader {
+    /// A topic that comes later than this is no replacement.
+    pub(crate) fn is_forgotten(&self, now: i64) -> bool {
+        now.saturating_sub(self.at) > DAY_MS
+    }
+}
+
 impl Pages {
     pub(crate) fn has_no_losses(&self) -> bool {
         self.losses.is_empty() && self.counted.is_empty()
@@ -192,7 +217,22 @@ impl Pages {
                     |it: &&mut Loss| it.cause == LossCause::DeletedTopic && it.topic_id == topic.0;
                 self.losses.iter_mut().filter(is_undone).for_each(|it| it.cause = LossCause::RestoredTopic);
             }
+            Change::AddReader(reader) => self.add_reader(reader),
+            Change::RemoveReader(reader) => self.readers.retain(|it| it != reader),
         }
+    }
+
+    fn add_reader(&mut self, reader: &Reader) {
+        self.readers.retain(|it| {
+            (&it.group, &it.topic) != (&reader.group, &reader.topic) && !it.is_forgotten(reader.at)
+        });
+        push(&mut self.readers, reader.clone(), ENTRIES_MAX);
+        let mut bytes = 0;
+        let last_excess = self.readers.iter().rposition(|it| {
+            bytes += it.group.len() + it.topic.len();
+            bytes > READER_BYTES_MAX
+        });
+        self.readers.drain(..last_excess.map_or(0, |at| at + 1));
     }
 
     fn add_loss(&mut self, mut loss: Loss, committed_at: i64) {
@@ -230,6 +270,19 @@ fn push<T>(list: &mut Vec<T>, item: T, len_max: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_readers_of_deleted_topics_are_bounded_and_the_latest_stay() {
+        for (name_len, kept) in [(10, ENTRIES_MAX), (32_000, 4)] {
+            let mut pages = Pages::default();
+            for at in 0..1100 {
+                let group = format!("{at:name_len$}");
+                let reader = Reader { group, topic: "t".into(), topic_id: [1; 16], at };
+                pages.apply(&Change::AddReader(reader));
+            }
+            assert_eq!((pages.readers.len(), pages.readers[kept - 1].at), (kept, 1099));
+        }
+    }
 
     #[test]
     fn the_losses_of_a_stopped_group_are_news_once_and_those_of_a_running_one_each_time() {

@@ -6,6 +6,7 @@
 //! | `places` | where a group stands in the partitions that this broker leads |
 //! | `observe` | looks at a group in one partition, and counts what it has lost there |
 //! | `judge` | applies the rules to a group in one topic, and records its losses |
+//! | `late_starts` | reports the clients that skip the first records of a topic that was created again |
 //! | `cases` | the conditions that follow |
 //!
 //! In a cluster, each broker reviews its own partitions. The notebook keeps the results across restarts and takeovers.
@@ -15,6 +16,7 @@
 
 mod cases;
 mod judge;
+mod late_starts;
 mod observe;
 mod places;
 mod review;

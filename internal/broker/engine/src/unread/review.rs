@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Broker, Topic, Topics,
-    fetch_positions::POSITION_BYTES,
+    fetch_positions::{POSITION_BYTES, Skip},
     groups::GroupSettings,
     internal::MARK_PREFIX,
     losses::{self, Count},
@@ -72,6 +72,8 @@ pub(super) struct Pass {
     pub(super) overtaken: HashSet<LogId>,
     /// The logs in which a group has no valid commit.
     pub(super) exposed: HashSet<LogId>,
+    /// The clients of deleted topics that have left out the first records of a new one.
+    pub(super) late_starts: HashMap<LogId, Vec<Skip>>,
     /// The topics from which the disk limit will soon take records.
     pub(super) crowding: HashSet<TopicId>,
     pub(super) logs_of_members: HashSet<LogId>,
@@ -157,7 +159,8 @@ impl<'a> Reviewer<'a> {
         pass.is_first_count = broker.env().notebook.pages().has_no_losses();
         self.look_at_logs(&topics, pass);
         let fetches = self.fetches(&topics);
-        pass.has_backlog = !fetches.late.is_empty();
+        pass.late_starts = broker.env().fetch_positions.late_starts();
+        pass.has_backlog = !fetches.late.is_empty() || !pass.late_starts.is_empty();
         loop {
             let mut page = broker.storage().groups().list_groups(last.as_deref(), GROUP_PAGE).await?;
             let Some(end) = page.last() else { return Ok(()) };
@@ -168,6 +171,7 @@ impl<'a> Reviewer<'a> {
             for (group, places) in page.iter().zip(join_all(reading).await) {
                 let places = places?;
                 pass.cost += TIME_PER_GROUP + TIME_PER_PLACE * places.len() as u32;
+                self.excuse_late_members(group, &places, pass).await?;
                 self.judge_group(group, &places, pass).await?;
             }
         }
@@ -256,6 +260,7 @@ impl<'a> Reviewer<'a> {
                 fetches.late.entry(*fetcher).or_default().push(((*topic).clone(), *partition, offset));
             }
             self.logs_of_members.contains(log)
+                || position.has_late_start()
                 || idle_ms < if late.is_some() || is_crowded { self.patience_ms.min(DAY_MS) } else { DAY_MS }
         });
         fetches
@@ -263,6 +268,7 @@ impl<'a> Reviewer<'a> {
 
     fn finish(&mut self, mut pass: Pass) {
         let (env, topics) = (self.broker.env(), self.broker.topics());
+        self.record_late_starts(&topics, &pass);
         self.tracked.retain(|key, _| pass.seen.contains(key));
         self.tracked.shrink_to(2 * self.tracked.len());
         let positions = env.fetch_positions.all.lock().len();

@@ -1,4 +1,4 @@
-//! KIP-848 groups follow changes to topics, also through regular expressions.
+//! Groups follow changes to topics. KIP-848 groups also do so through regular expressions.
 
 use consumer::Pattern;
 
@@ -65,6 +65,69 @@ async fn a_regular_expression_follows_created_and_deleted_topics() {
     let orders = fixture.broker.topics().named("orders").unwrap().id;
     fixture.broker.controller().delete(orders).await.unwrap();
     until_assigned(&fixture, 2).await;
+}
+
+async fn delete_orders(fixture: &Fixture) {
+    let orders = fixture.broker.topics().named("orders").unwrap().id;
+    fixture.broker.controller().delete(orders).await.unwrap();
+}
+
+/// Creates `orders` again, and waits until the broker has dealt with the readers of the deleted topic.
+async fn create_orders_again(fixture: &Fixture) -> [Option<i64>; 2] {
+    fixture.create("orders", 2).await;
+    fixture.until(async || fixture.broker.env().notebook.pages().readers.is_empty().then_some(())).await;
+    [fixture.committed(0).await, fixture.committed(1).await]
+}
+
+#[tokio::test]
+async fn a_member_cannot_keep_its_position_in_a_topic_that_was_created_again() {
+    let mut fixture = Fixture::new().await;
+    let member = fixture.alone().await;
+    delete_orders(&fixture).await;
+    assert_eq!(create_orders_again(&fixture).await, [Some(0); 2]);
+    let refused = fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await;
+    assert!(matches!(refused, Err(GroupError::Classic(Refusal::UnknownMember))), "{refused:?}");
+
+    // The group goes back only once.
+    let member = fixture.alone().await;
+    fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 7)]).await.unwrap();
+    fixture.restart().await;
+    crate::groups::restarts::restart_readers(&fixture.groups).await.unwrap();
+    assert_eq!(fixture.committed(0).await, Some(7));
+}
+
+#[tokio::test]
+async fn a_member_of_kip_848_begins_a_topic_that_was_created_again_at_its_start() {
+    let fixture = Fixture::new().await;
+    fixture.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
+    delete_orders(&fixture).await;
+    assert_eq!(create_orders_again(&fixture).await, [Some(0); 2]);
+}
+
+#[tokio::test]
+async fn only_a_group_that_ran_at_the_deletion_gets_offsets_in_the_new_topic() {
+    for (case, expected) in
+        [("left later", Some(0)), ("left before", None), ("deleted", None), ("days later", None)]
+    {
+        let fixture = Fixture::new().await;
+        let member = fixture.alone().await;
+        fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await.unwrap();
+        if case == "left before" {
+            fixture.leave(member.clone()).await;
+        }
+        delete_orders(&fixture).await;
+        if case != "left before" {
+            fixture.leave(member).await;
+        }
+        match case {
+            "deleted" => fixture.groups.delete(GROUP).await.unwrap(),
+            "days later" => fixture.clock.advance(Duration::from_secs(2 * 86_400)),
+            _ => {}
+        }
+        fixture.create("orders", 2).await;
+        crate::groups::restarts::restart_readers(&fixture.groups).await.unwrap();
+        assert_eq!(fixture.committed(1).await, expected, "{case}");
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,65 @@
+//! Reports the clients that have run through the deletion of a topic, and have left out the first records of the new one.
+//!
+//! The broker moves the members of groups back, but it cannot move a consumer that assigns its partitions itself. A fetch names no
+//! group, so the loss belongs to the topic.
+
+use std::time::Duration;
+
+use ottla_storage::{GroupListing, StateStoreError};
+
+use super::{
+    places::{Members, Place},
+    review::{Pass, Reviewer},
+};
+use crate::{
+    Topics,
+    losses::{self, Count},
+    notebook::LossCause,
+};
+
+/// A client has this long to go back to the first record, or to join its group again.
+const RETURN_TIME: Duration = Duration::from_secs(60);
+
+impl Reviewer<'_> {
+    /// The group of a member has gone back, even if another member has got the partition.
+    pub(super) async fn excuse_late_members(
+        &self,
+        group: &GroupListing,
+        places: &[Place],
+        pass: &Pass,
+    ) -> Result<(), StateStoreError> {
+        let logs = places.iter().map(|it| it.log().id()).filter(|it| pass.late_starts.contains_key(it));
+        let logs = Vec::from_iter(logs);
+        if !logs.is_empty()
+            && let Some(members) = Members::load(self.broker, &self.settings, group).await?
+        {
+            for log in logs {
+                for skip in pass.late_starts[&log].iter().filter(|it| members.fetchers.contains(&it.fetcher))
+                {
+                    self.broker.env().fetch_positions.take_late_start(log, skip.fetcher);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Call it after all groups have excused their members.
+    pub(super) fn record_late_starts(&self, topics: &Topics, pass: &Pass) {
+        let (env, now) = (self.broker.env(), self.broker.clock().monotonic());
+        for topic in topics.all().filter(|_| !pass.late_starts.is_empty()) {
+            let mut count = Count::default();
+            for log in &topic.partitions {
+                let skips = pass.late_starts.get(&log.id()).into_iter().flatten();
+                let due = skips.filter(|it| now >= it.at + RETURN_TIME);
+                let furthest =
+                    due.filter_map(|it| env.fetch_positions.take_late_start(log.id(), it.fetcher)).max();
+                let start = log.bounds().log_start;
+                if let Some(to) = furthest.filter(|it| *it > start) {
+                    tracing::info!("a consumer has skipped from offset {start} to {to} in {}", log.name());
+                    count.records += to.0.abs_diff(start.0);
+                }
+            }
+            losses::record(env, None, topic, LossCause::OldPosition, count, i64::MAX);
+        }
+    }
+}
