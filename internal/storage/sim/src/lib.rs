@@ -193,6 +193,13 @@ impl SimCluster {
         self.objects.lock().keys().filter(|key| key.starts_with("o/")).cloned().collect()
     }
 
+    /// Makes the database lose the row of this object or segment.
+    pub fn lose_row(&self, key: &str) {
+        let mut tables = self.tables.lock();
+        tables.objects.retain(|id, _| id.key() != key);
+        tables.segments.retain(|_, row| row.object.key() != key);
+    }
+
     /// Removes the directories from the rows of fresh uploads, as versions up to 0.3.0 did with long ones.
     pub fn drop_directory_copies(&self) {
         for row in self.tables.lock().objects.values_mut().filter(|row| row.level == 0 && row.body.is_none())

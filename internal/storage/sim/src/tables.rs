@@ -90,7 +90,7 @@ pub(crate) struct Tables {
     pub(crate) objects: SortedMap<ObjectId, ObjectRow>,
     /// Objects with unreadable directories, each with the last log that it may have.
     pub(crate) unreadable: SortedMap<ObjectId, LogId>,
-    segments: SortedMap<(LogId, Offset), SegmentRow>,
+    pub(crate) segments: SortedMap<(LogId, Offset), SegmentRow>,
     /// The confirmed damage, by the index of its shard.
     pub(crate) findings: SortedMap<usize, String>,
     pub(crate) dead: SortedMap<ObjectId, Instant>,

@@ -69,6 +69,8 @@ pub(crate) struct DamagedLog {
     pub(crate) row: LogRow,
     /// The offset after its last known record.
     pub(crate) end: Offset,
+    /// Its runs behind the segments, in order.
+    pub(crate) runs: Vec<Placed>,
     /// Each fault with its description.
     pub(crate) faults: Vec<(Fault, Arc<str>)>,
 }
@@ -215,13 +217,13 @@ impl Checker<'_> {
         let mut runs = objects.runs.remove(&row.id).unwrap_or_default();
         runs.retain(|placed| placed.run.next > next);
         remove_replaced(&mut runs);
-        for Placed { object, run, .. } in runs {
+        for &Placed { object, run, .. } in &runs {
             faults.extend(gap(next, run.base));
             faults.extend(objects.faults.remove(&(object, run.at)));
             next = run.next;
         }
         faults.extend(gap(next, row.state_end));
-        Ok(DamagedLog { row: row.clone(), end: next.max(row.state_end), faults })
+        Ok(DamagedLog { row: row.clone(), end: next.max(row.state_end), runs, faults })
     }
 
     async fn check_segment(

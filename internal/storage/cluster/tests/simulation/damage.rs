@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use ottla_records::{LogId, Offset, Outcome, ProducerInstance};
+use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerInstance};
 use ottla_storage::{
     AbortedSearch, AppendError, ReadError, ReadRequest, SHARDS, SeededRandom, Shard, Storage, TopicRow,
     TopicStore,
@@ -55,13 +55,14 @@ pub async fn repair(cluster: &SimCluster) -> Result<Vec<Loss>, RepairError> {
     Ok(losses)
 }
 
-/// The offset of each batch that is not empty, with its number unless it is a marker.
+/// The offset of each batch that stands for no gap, with its number unless it is a marker.
 pub async fn batches(broker: &Broker, log: LogId) -> Vec<(i64, Option<usize>)> {
     let (mut next, mut found) = (Offset::ZERO, Vec::new());
     while next < broker.logs[&log].bounds().high_watermark {
         let read = broker.read(log, ReadRequest::new(next, 1 << 20)).await.unwrap();
         next = read.last().unwrap().header().next_offset();
-        for batch in read.iter().filter(|it| it.header().record_count > 0) {
+        let is_gap = |it: &BatchHeader| it.record_count == 0 || (it.is_control() && it.producer_id.0 < 0);
+        for batch in read.iter().filter(|it| !is_gap(it.header())) {
             found.push((
                 batch.header().base_offset.0,
                 (!batch.header().is_control()).then(|| number_of(batch)),
@@ -168,6 +169,40 @@ async fn merging_passes_a_lost_object_and_gives_up_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_stand_in_of_a_shortened_object_keeps_its_remaining_bytes() {
+    let (cluster, topic) = cluster(1).await;
+    let small = || Options { memory_bytes: 800 << 10, ..uploading() };
+    let (broker, log) = (Broker::start(&cluster, &topic, small()).await, topic.logs[0]);
+    try_join_all((0..3).map(|number| broker.append(log, batch(number, 100)))).await.unwrap();
+    broker.storage.close().await.unwrap();
+    let (key, len) = (cluster.keys().pop().unwrap(), batch(0, 100).bytes.len());
+    let rest = cluster.object(&key).unwrap().slice(..2 * len + 30);
+    cluster.replace_object(&key, Some(rest.clone()));
+
+    let broker = Broker::start(&cluster, &topic, small()).await;
+    let mut next = 3;
+    while cluster.rows().segments == 0 {
+        assert!(next < 400, "{:?}", cluster.rows());
+        broker.write(log, batch(next, 256 << 10)).await.unwrap();
+        sleep(millis(50)).await;
+        next += 1;
+    }
+    broker.storage.close().await.unwrap();
+    let mut others = cluster.keys().into_iter().filter(|it| *it != key).filter_map(|it| cluster.object(&it));
+    let stand_in = others.find(|it| it.starts_with(&rest)).expect("a segment has the remaining bytes");
+    assert_eq!(stand_in[rest.len()..3 * len], vec![0; len - 30]);
+
+    let losses = repair(&cluster).await.unwrap();
+    assert!(
+        matches!(&losses[..], [Loss::Records { offsets, .. }] if *offsets == (Offset(2)..Offset(3))),
+        "{losses:?}"
+    );
+    let broker = Broker::start(&cluster, &topic, small()).await;
+    let kept = (0..next).filter(|it| *it != 2).map(|it| (it as i64, Some(it)));
+    assert_eq!(batches(&broker, log).await, Vec::from_iter(kept));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repair_gives_up_exactly_the_offsets_that_it_names() {
     for case in (0..12).step_by(sample_or_full(5, 1)) {
         let (cluster, topic) = cluster(1).await;
@@ -254,7 +289,7 @@ async fn a_repair_skips_the_offsets_that_an_unknown_object_may_have() {
     let (cluster, topic, ..) = with_lost_object(1).await;
     cluster.drop_directory_copies();
     let losses = repair(&cluster).await.unwrap();
-    assert!(matches!(losses[..], [Loss::End { from: Offset(1), .. }, Loss::Outcomes]), "{losses:?}");
+    assert!(matches!(losses[..], [Loss::End { from: Offset(1), .. }]), "{losses:?}");
     let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
     broker.write(log, batch(2, 10)).await.unwrap();
     assert_eq!(batches(&broker, log).await, [(0, Some(0)), (1 + (1 << 30), Some(2))]);

@@ -14,6 +14,7 @@ mod identity;
 mod many_partitions;
 mod membership;
 mod moves;
+mod outcomes;
 mod panics;
 mod races;
 mod random;

@@ -2,8 +2,10 @@
 
 use std::{cell::Cell, sync::Arc};
 
-use ottla_records::{Offset, Outcome, ProducerInstance};
-use ottla_storage::{SHARDS, SeededRandom, Storage, TopicRow};
+use ottla_records::{
+    BatchHeader, LeaderEpoch, Offset, Outcome, ProducerInstance, TimestampMs, copied::gap_marker,
+};
+use ottla_storage::{ReadRequest, SHARDS, SeededRandom, Storage, TopicRow};
 use ottla_storage_cluster::{Loss, Options, Repair};
 use ottla_storage_sim::SimCluster;
 use tokio::time::sleep;
@@ -95,6 +97,35 @@ async fn one_damaged_byte_costs_only_its_batch() {
         let broker = Broker::start(&cluster, &topic, sized()).await;
         let kept = (0..5).filter(|it| is_directory || *it != 2).map(|it| (it, Some(it as usize)));
         assert_eq!(batches(&broker, log).await, Vec::from_iter(kept), "byte {at}");
+    }
+}
+
+/// librdkafka commits the offset behind a marker, but not behind an empty batch. Its group would show a lag for ever.
+#[tokio::test(start_paused = true)]
+async fn lost_offsets_end_with_a_marker_only_at_the_end_of_the_log() {
+    for (segment_bytes, is_last) in [(4000, true), (1 << 20, true), (4000, false)] {
+        let (cluster, topic) = cluster(1).await;
+        let sized = || Options { segment_bytes, inline_bytes_per_second: 0, ..options(1) };
+        let (broker, log) = (Broker::start(&cluster, &topic, sized()).await, topic.logs[0]);
+        for _ in 0..2 {
+            write(&broker, log, 0..100).await;
+        }
+        sleep(seconds(15)).await;
+        broker.storage.close().await.unwrap();
+        assert_eq!(cluster.keys().len(), 2);
+        cluster.replace_object(&cluster.keys()[usize::from(is_last)], None);
+        repair(&cluster).await.unwrap();
+
+        let broker = Broker::start(&cluster, &topic, sized()).await;
+        let at = Offset(if is_last { 199 } else { 99 });
+        let header = *broker.read(log, ReadRequest::new(at, 1)).await.unwrap()[0].header();
+        if is_last {
+            let marker = BatchHeader::parse(&gap_marker(at, TimestampMs::NONE)).unwrap();
+            assert_eq!(BatchHeader { leader_epoch: LeaderEpoch::NONE, ..header }, marker);
+        } else {
+            // A read skips empty batches.
+            assert_eq!(header.base_offset, Offset(100));
+        }
     }
 }
 

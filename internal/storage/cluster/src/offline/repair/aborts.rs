@@ -1,120 +1,321 @@
-//! Rebuilds the list of aborted transactions of a segment whose directory is unreadable. Without it, consumers would take
-//! their records for committed, also those in earlier segments.
+//! Rebuilds the aborted transactions of *blind* offsets: lost ones that may have had abort markers which no list names. Without
+//! those entries, consumers would take aborted records for committed, also the records before the loss.
 //!
-//! A transaction that is open where lost offsets begin counts as aborted there, unless a later list shows that it went on.
+//! A transaction that is open where blind offsets begin counts as aborted there, unless the remaining lists, the log's state or
+//! later batches show that it ended before them or went on behind them.
+//!
+//! Merging stops at lost rows, so the lists of segments come from owners that saw every marker. The state may come from an owner
+//! that loaded the log after such a loss. That owner keeps a transaction open until its producer's next marker.
 
-use ottla_lean::{LeanSort, SortedMap};
-use ottla_records::{Offset, Outcome, ProducerId};
-use ottla_storage::{Aborted, OpenTransaction, OpenTransactions};
+use std::{mem, ops::Range};
+
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
+use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerId, ProducerInstance};
+use ottla_storage::{Aborted, OpenTransaction};
 
 use super::{
     RepairError,
+    loss::SKIPPED_OFFSETS,
     salvage::{self, Piece},
 };
 use crate::{
-    format::LogState,
+    format::{LogState, Note},
     meta::{SegmentQuery, SegmentRow},
-    objects::ObjectId,
     offline::check::{Checker, DamagedLog, Fault},
+    runs::Placed,
 };
 
 /// How many segments one query returns.
 const PAGE: usize = 1000;
 
-/// The new lists, by the objects of the unreadable segments.
-pub(super) type RebuiltLists = SortedMap<ObjectId, Rebuilt>;
+/// The new lists, by the log and the first offset of each unreadable segment or gap.
+pub(super) type RebuiltLists = SortedMap<(LogId, Offset), Rebuilt>;
 
-/// The new list of a segment.
+/// The new list of a segment or a gap.
 #[derive(Default)]
 pub(super) struct Rebuilt {
+    /// Unknown transactions may have been open, so their `last_stable` is 0, at which no search ends.
     pub(super) aborted: Vec<Aborted>,
-    /// The first offsets of the transactions that count as aborted because their outcomes are lost.
-    pub(super) assumed: Vec<Offset>,
-    /// Whether the lost offsets are too few for the markers of those transactions.
+    /// Those of them that count as aborted because their outcomes are lost.
+    pub(super) assumed: Vec<OpenTransaction>,
+    /// Whether the lost offsets are too few for the markers of all such transactions.
     pub(super) is_incomplete: bool,
 }
 
-/// The lists of a log's unreadable segments, if they had any. This may download all earlier segments of the log.
-pub(super) async fn rebuild(checker: &Checker<'_>, log: &DamagedLog) -> Result<RebuiltLists, RepairError> {
-    let unreadable = Vec::from_iter(log.faults.iter().filter_map(|(fault, _)| match fault {
-        Fault::Segment(row) if row.has_aborted => Some(*row),
+/// The offsets of a fault that needs a new list.
+pub(super) fn blind_offsets(log: &DamagedLog, fault: &Fault) -> Option<Range<Offset>> {
+    match fault {
+        Fault::Segment(row) if row.has_aborted => Some(row.base..row.end),
+        Fault::Gap(offsets) => Some(offsets.clone()),
+        Fault::UnknownEnd(_) => Some(log.end..log.end.plus(SKIPPED_OFFSETS)),
         _ => None,
-    }));
+    }
+}
+
+/// The new lists of a log. This may download all its earlier records.
+pub(super) async fn rebuild(checker: &Checker<'_>, log: &DamagedLog) -> Result<RebuiltLists, RepairError> {
+    let mut blind = Vec::from_iter(log.faults.iter().filter_map(|(fault, _)| blind_offsets(log, fault)));
+    blind.lean_sort_by_key(|it| it.start);
+    blind.dedup();
     let mut lists = SortedMap::new();
-    let (Some(first), Some(last)) = (unreadable.first(), unreadable.last()) else { return Ok(lists) };
+    let (Some(first), Some(last)) = (blind.first(), blind.last()) else { return Ok(lists) };
     let (mut segments, mut query) = (Vec::new(), SegmentQuery::after(log.row.id, log.row.start));
     while let rows @ [.., end] = &checker.meta.segments(&[query], PAGE).await?[..] {
         query.after = end.end;
         segments.extend_from_slice(rows);
     }
-    let (before, rest) = segments.split_at(segments.partition_point(|row| row.end <= first.base));
-    let mut from = log.row.start;
-    for row in before.iter().rev() {
-        if let Some(latest) = listed(checker, row).await?.last() {
-            from = from.max(latest.last_stable);
-            break;
-        }
-    }
+    let mut walk = Walk::new(checker, log, &segments, first.start..last.end).await?;
 
-    // The producer, the first offset and the marker of the transactions whose extent is known.
-    let state = LogState::decode(&log.row.state).unwrap_or_default();
-    let extent = |it: &Aborted| (it.producer_id, it.first, it.last);
-    let open = state.open.iter().map(|it| (it.producer.id, it.first, Offset(i64::MAX)));
-    let mut known: Vec<(ProducerId, Offset, Offset)> = open.chain(state.aborted.iter().map(extent)).collect();
-    for row in rest {
-        let aborted = listed(checker, row).await?;
-        known.extend(aborted.iter().filter(|it| it.first < last.end).map(extent));
-        if aborted.last().is_some_and(|it| it.last_stable >= last.end) {
-            break;
-        }
-    }
-
-    let mut open = OpenTransactions::default();
+    let merged_end = segments.last().map_or(Offset::ZERO, |it| it.end);
     // A segment that compaction wrote has no aborted records.
-    for row in segments.iter().filter(|it| it.end > from && it.base < last.end && it.clean_end.is_none()) {
-        let (mut list, is_unreadable) = (Rebuilt::default(), unreadable.contains(row));
-        for piece in salvage::of_segment(checker, row).await? {
-            match piece {
-                Piece::Kept(batch) => {
-                    list.aborted
-                        .extend(open.apply(batch.header(), Outcome::of(batch.header(), batch.bytes())));
+    let uncleaned = segments.iter().filter(|it| it.clean_end.is_none());
+    let mut places = Vec::from_iter(uncleaned.map(|it| (it.base..it.end, Place::Segment(it))));
+    let runs = log.runs.iter().filter(|it| it.run.next > merged_end);
+    places.extend(runs.map(|it| (it.run.base..it.run.next, Place::Run(it))));
+    let gaps = blind.iter().filter(|it| !segments.iter().any(|row| row.base == it.start));
+    places.extend(gaps.map(|it| (it.clone(), Place::Gap)));
+    places.retain(|(offsets, _)| offsets.end > walk.from && offsets.start < last.end);
+    places.lean_sort_by_key(|(offsets, _)| offsets.start);
+
+    for (offsets, place) in places {
+        let mut list = blind.contains(&offsets).then(Rebuilt::default);
+        let pieces = match place {
+            Place::Segment(row) => salvage::of_segment(checker, row).await?,
+            Place::Run(placed) => pieces_of(checker, log, placed).await?,
+            Place::Gap => vec![Piece::Lost(offsets.clone())],
+        };
+        for piece in pieces {
+            match (piece, &mut list) {
+                (Piece::Kept(batch), list) => {
+                    walk.follow(batch.header(), Outcome::of(batch.header(), batch.bytes()), list.as_mut());
                 }
-                Piece::Lost(lost) if is_unreadable => {
-                    let goes_on = |open: &OpenTransaction| {
-                        known
-                            .iter()
-                            .any(|it| it.0 == open.producer.id && it.1 < lost.start && it.2 >= lost.end)
-                    };
-                    let (staying, mut ended): (Vec<_>, Vec<_>) = open.iter().partition(goes_on);
-                    // A marker must precede its producer's next aborted transaction, or it would end that one too.
-                    ended.lean_sort_by_key(|open| {
-                        let later = known.iter().filter(|it| it.0 == open.producer.id && it.1 >= lost.start);
-                        later.map(|it| it.1).min().unwrap_or(Offset(i64::MAX))
-                    });
-                    list.is_incomplete |= ended.len() as i64 > lost.end.0 - lost.start.0;
-                    for (it, last) in ended.iter().zip((lost.start.0..lost.end.0).map(Offset)) {
-                        let (producer_id, first) = (it.producer.id, it.first);
-                        list.aborted.push(Aborted { producer_id, first, last, last_stable: first });
-                        list.assumed.push(first);
+                (Piece::Lost(lost), Some(list)) => {
+                    walk.close_by_state(checker, &lost).await?;
+                    walk.assume_aborts(&lost, list);
+                }
+                (Piece::Lost(lost), None) => {
+                    for note in notes_of(log).filter(|it| lost.contains(&it.header.base_offset)) {
+                        walk.follow(&note.header, note.outcome, None);
                     }
-                    open = staying.into_iter().collect();
-                }
-                Piece::Lost(lost) => {
-                    let aborted = listed(checker, row).await?;
-                    let ends = |open: &OpenTransaction| {
-                        aborted.iter().any(|it| it.producer_id == open.producer.id && lost.contains(&it.last))
-                    };
-                    open = open.iter().filter(|it| !ends(it)).collect();
+                    walk.lost_end = lost.end;
                 }
             }
         }
-        if is_unreadable {
-            // Unknown transactions may have been open, so no search may end at these entries.
-            list.aborted.iter_mut().for_each(|it| it.last_stable = Offset::ZERO);
-            lists.insert(row.object, list);
-        }
+        lists.extend(list.map(|list| ((log.row.id, offsets.start), list)));
     }
     Ok(lists)
+}
+
+enum Place<'a> {
+    Segment(&'a SegmentRow),
+    Run(&'a Placed),
+    Gap,
+}
+
+/// Follows the transactions of a log over its remaining batches.
+struct Walk<'a> {
+    log: &'a DamagedLog,
+    /// `None` if it is unreadable.
+    state: Option<LogState>,
+    /// The entries of the readable lists and of the state that can matter.
+    aborted: Vec<Aborted>,
+    /// All transactions that began earlier have known outcomes, or are in `open` already.
+    from: Offset,
+    /// The *parts* of each producer since its last marker. A new part begins behind lost offsets, because those may have had a
+    /// marker.
+    open: SortedMap<ProducerId, Vec<OpenTransaction>>,
+    /// The end of the latest lost offsets.
+    lost_end: Offset,
+}
+
+impl<'a> Walk<'a> {
+    /// `span` includes all blind offsets.
+    async fn new(
+        checker: &Checker<'_>,
+        log: &'a DamagedLog,
+        segments: &[SegmentRow],
+        span: Range<Offset>,
+    ) -> Result<Self, RepairError> {
+        let (state, mut from) = (LogState::decode(&log.row.state).ok(), log.row.start);
+        let (mut aborted, mut open) = (Vec::new(), SortedMap::new());
+        if let Some(state) = state.as_ref().filter(|_| span.start >= log.row.state_end) {
+            from = log.row.state_end;
+            open.extend(state.open.iter().map(|it| (it.producer.id, vec![*it])));
+        } else {
+            let (before, rest) = segments.split_at(segments.partition_point(|row| row.end <= span.start));
+            for row in before.iter().rev() {
+                // The list of an earlier repair has no last stable offsets.
+                if let Some(latest) =
+                    listed(checker, row).await?.pop().filter(|it| it.last_stable > Offset::ZERO)
+                {
+                    from = from.max(latest.last_stable);
+                    break;
+                }
+            }
+            for row in before.iter().filter(|it| it.end > from).chain(rest) {
+                let own = listed(checker, row).await?;
+                aborted.extend(own.iter().filter(|it| it.first.min(it.last_stable) < span.end));
+                if own.last().is_some_and(|it| it.last_stable >= span.end) {
+                    break;
+                }
+            }
+        }
+        aborted.extend(state.iter().flat_map(|it| &it.aborted));
+        Ok(Self { log, state, aborted, from, open, lost_end: Offset::ZERO })
+    }
+
+    /// Follows the next batch. `list` is set if its segment gets a new one.
+    fn follow(&mut self, header: &BatchHeader, outcome: Option<Outcome>, list: Option<&mut Rebuilt>) {
+        let (producer, at) = (ProducerInstance::of(header), header.base_offset);
+        if header.next_offset() <= self.from {
+            return;
+        }
+        if header.is_control() {
+            let parts = self.open.remove(&producer.id).unwrap_or_default();
+            if let Some(list) = list.filter(|_| outcome == Some(Outcome::Abort))
+                && let Some(part) = parts.iter().find(|it| !self.has_known_end(it, &(at..at)))
+            {
+                list.aborted.push(entry(part, at));
+                // The lost offsets may have had a commit marker for it.
+                list.assumed.extend((part.first < self.lost_end).then_some(*part));
+            }
+        } else if header.is_transactional() {
+            let parts = self.open.entry(producer.id).or_default();
+            // A producer writes in a new epoch only after the marker of the old one.
+            parts.retain(|it| it.producer.epoch >= producer.epoch);
+            if parts.last().is_none_or(|it| it.first < self.lost_end) {
+                parts.push(OpenTransaction { producer, first: at });
+            }
+        } else if header.record_count == 0 {
+            // An earlier repair may have replaced commit markers with it.
+            self.lost_end = header.next_offset();
+        }
+    }
+
+    /// Forgets the parts whose markers the author of the state has seen before the end of these unmerged offsets.
+    async fn close_by_state(
+        &mut self,
+        checker: &Checker<'_>,
+        lost: &Range<Offset>,
+    ) -> Result<(), RepairError> {
+        let (Some(state), end) = (&self.state, self.log.row.state_end) else { return Ok(()) };
+        let is_closed = |part: &OpenTransaction| {
+            part.first < end && !state.open.iter().any(|it| includes(it.producer.id, it.first, part))
+        };
+        if lost.start < self.log.row.cut
+            || (lost.start < end && end < lost.end)
+            || !self.open.values().flatten().any(is_closed)
+        {
+            return Ok(());
+        }
+        if let Some(later) = producers_with_markers(checker, self.log, lost.end..end).await? {
+            for (_, parts) in self.open.iter_mut().filter(|(producer, _)| !later.contains(producer)) {
+                parts.retain(|it| !is_closed(it));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a marker to each producer whose transaction may have been aborted in these blind offsets.
+    fn assume_aborts(&mut self, lost: &Range<Offset>, list: &mut Rebuilt) {
+        let mut doubtful = Vec::new();
+        for (producer, mut parts) in mem::take(&mut self.open) {
+            parts.retain(|it| !self.has_known_end(it, lost));
+            match parts.iter().position(|it| self.goes_on(it, lost)) {
+                // Earlier parts have ended before it, where no list names an abort.
+                Some(index) => _ = self.open.insert(producer, parts.split_off(index)),
+                None => doubtful.extend(parts.first().copied()),
+            }
+        }
+        // A marker must precede its producer's next aborted transaction, or it would end that one too.
+        doubtful.lean_sort_by_key(|part| {
+            let later = self.extents().filter(|it| it.0 == part.producer.id && it.1 >= lost.start);
+            later.map(|it| it.1).min().unwrap_or(Offset(i64::MAX))
+        });
+        let is_free = |at: &Offset| self.aborted.iter().all(|it| it.last != *at);
+        let mut free = (lost.start.0..lost.end.0).map(Offset).filter(is_free);
+        for part in doubtful {
+            match free.next() {
+                Some(at) => {
+                    list.aborted.push(entry(&part, at));
+                    list.assumed.push(part);
+                }
+                None => list.is_incomplete = true,
+            }
+        }
+        self.lost_end = lost.end;
+    }
+
+    /// Whether the part has ended before these blind offsets, or in them with a known outcome.
+    fn has_known_end(&self, part: &OpenTransaction, lost: &Range<Offset>) -> bool {
+        let ends_it = |it: &Aborted| {
+            it.last_stable > part.first || (it.producer_id == part.producer.id && it.last > part.first)
+        };
+        // The state has every abort that its author has seen in unmerged offsets.
+        let known_end = if lost.start < self.log.row.cut { lost.start.plus(1) } else { lost.end };
+        self.aborted.iter().any(|it| it.last < lost.end && ends_it(it))
+            || self.extents().any(|it| it.0 == part.producer.id && part.first < it.1 && it.1 < known_end)
+    }
+
+    /// Whether the part is known to be open behind these blind offsets.
+    fn goes_on(&self, part: &OpenTransaction, lost: &Range<Offset>) -> bool {
+        let is_oldest =
+            |it: &Aborted| it.last >= lost.end && it.last_stable == part.first && part.first > Offset::ZERO;
+        lost.start < self.log.row.cut
+            && (self.extents().any(|it| includes(it.0, it.1, part) && it.2 >= lost.end)
+                || self.aborted.iter().any(is_oldest))
+    }
+
+    /// The producer, the first offset and the marker of the transactions that are known to be aborted or open.
+    fn extents(&self) -> impl Iterator<Item = (ProducerId, Offset, Offset)> {
+        let open = self.state.iter().flat_map(|it| &it.open);
+        let open = open.map(|it| (it.producer.id, it.first, Offset(i64::MAX)));
+        open.chain(self.aborted.iter().map(|it| (it.producer_id, it.first, it.last)))
+    }
+}
+
+/// Whether a transaction that begins at `first`, and has not ended before the part, includes it.
+fn includes(producer: ProducerId, first: Offset, part: &OpenTransaction) -> bool {
+    producer == part.producer.id && first <= part.first
+}
+
+fn entry(part: &OpenTransaction, marker: Offset) -> Aborted {
+    Aborted { producer_id: part.producer.id, first: part.first, last: marker, last_stable: Offset::ZERO }
+}
+
+/// The producers that have markers in these unmerged offsets. `None` if some of the offsets are lost.
+async fn producers_with_markers(
+    checker: &Checker<'_>,
+    log: &DamagedLog,
+    offsets: Range<Offset>,
+) -> Result<Option<SortedSet<ProducerId>>, RepairError> {
+    let (mut producers, mut next) = (SortedSet::new(), offsets.start);
+    for placed in log.runs.iter().filter(|it| it.run.next > offsets.start && it.run.base < offsets.end) {
+        if placed.run.base > next {
+            return Ok(None);
+        }
+        for piece in pieces_of(checker, log, placed).await? {
+            let Piece::Kept(batch) = piece else { return Ok(None) };
+            let header = batch.header();
+            let is_marker = header.is_control() && offsets.contains(&header.base_offset);
+            producers.extend(is_marker.then_some(header.producer_id));
+        }
+        next = placed.run.next;
+    }
+    Ok((next >= offsets.end).then_some(producers))
+}
+
+async fn pieces_of(checker: &Checker<'_>, log: &DamagedLog, run: &Placed) -> Result<Vec<Piece>, RepairError> {
+    if log.faults.iter().any(|(fault, _)| matches!(fault, Fault::Run(it, _) if it == run)) {
+        return salvage::of_run(checker, run.object, run.is_inline, run.run).await;
+    }
+    // A running broker may have merged it since the check.
+    salvage::of_present_run(checker, run.object, run.is_inline, run.run).await?.ok_or(RepairError::Changed)
+}
+
+/// The notes of the damaged runs.
+fn notes_of(log: &DamagedLog) -> impl Iterator<Item = &Note> {
+    log.faults.iter().flat_map(|(fault, _)| if let Fault::Run(_, notes) = fault { &notes[..] } else { &[] })
 }
 
 /// The aborted transactions of a segment, if its directory is readable.

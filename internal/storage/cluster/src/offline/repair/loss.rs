@@ -2,11 +2,12 @@
 
 use std::{fmt, ops::Range, sync::Arc};
 
+use ottla_lean::SortedSet;
 use ottla_records::Offset;
 
 use super::{
     RepairError,
-    aborts::RebuiltLists,
+    aborts::{RebuiltLists, blind_offsets},
     salvage::{self, Piece},
 };
 use crate::offline::check::{Checker, DamagedLog, Fault};
@@ -21,7 +22,7 @@ pub enum Loss {
     Records { offsets: Range<Offset>, why: Arc<str> },
     /// The records from this offset on, if there were any.
     End { from: Offset, why: Arc<str> },
-    /// The outcomes of the transactions that ended in lost offsets.
+    /// The outcomes of more transactions than the lost offsets have space for markers.
     Outcomes,
     /// Transactions whose outcomes are lost count as aborted. The first one begins at this offset.
     AssumedAborts { count: usize, from: Offset },
@@ -37,9 +38,9 @@ impl Loss {
         log: &DamagedLog,
         lists: &RebuiltLists,
     ) -> Result<Vec<Self>, RepairError> {
-        let (mut losses, mut end, mut lacks_outcomes) = (Vec::new(), None, false);
+        let (mut losses, mut end) = (Vec::new(), None);
         for (fault, why) in &log.faults {
-            let (mut pieces, mut assumed) = (Vec::new(), None);
+            let mut pieces = Vec::new();
             match fault {
                 Fault::State => losses.push(Self::State),
                 Fault::Gap(offsets) => pieces.push(Piece::Lost(offsets.clone())),
@@ -51,15 +52,7 @@ impl Loss {
                         pieces.extend(salvage::of_run(checker, row.object, false, *run).await?);
                     }
                 }
-                Fault::Segment(row) => {
-                    pieces = salvage::of_segment(checker, row).await?;
-                    if let Some(list) = lists.get(&row.object) {
-                        let count = list.assumed.len();
-                        assumed =
-                            list.assumed.iter().min().map(|from| Self::AssumedAborts { count, from: *from });
-                        lacks_outcomes |= list.is_incomplete;
-                    }
-                }
+                Fault::Segment(row) => pieces = salvage::of_segment(checker, row).await?,
                 Fault::UnknownEnd(_) => end = Some(Self::End { from: log.end, why: why.clone() }),
                 Fault::DirectoryCopy => {}
             }
@@ -71,11 +64,14 @@ impl Loss {
             if losses.len() == before && !pieces.is_empty() {
                 losses.push(Self::Nothing { why: why.clone() });
             }
-            losses.extend(assumed);
-            lacks_outcomes |= matches!(fault, Fault::Gap(_) | Fault::UnknownEnd(_));
         }
         losses.extend(end);
-        losses.extend(lacks_outcomes.then_some(Self::Outcomes));
+        let blind = log.faults.iter().filter_map(|(fault, _)| blind_offsets(log, fault));
+        let keys = SortedSet::from_iter(blind.map(|it| (log.row.id, it.start)));
+        let own = Vec::from_iter(keys.iter().filter_map(|key| lists.get(key)));
+        let assumed = || own.iter().flat_map(|list| &list.assumed).map(|it| it.first);
+        losses.extend(assumed().min().map(|from| Self::AssumedAborts { count: assumed().count(), from }));
+        losses.extend(own.iter().any(|list| list.is_incomplete).then_some(Self::Outcomes));
         Ok(losses)
     }
 }
@@ -92,7 +88,7 @@ impl fmt::Display for Loss {
                 from.plus(SKIPPED_OFFSETS)
             ),
             Self::Outcomes => f.write_str(
-                "if a transaction ended in the lost offsets, its earlier records may get the wrong outcome, or it may stay open",
+                "has more open transactions than lost offsets for their markers, so the aborted records of the others may become visible",
             ),
             Self::AssumedAborts { count, from } => write!(
                 f,

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `loss` | describes what a repair gives up |
 //! | `salvage` | finds the intact batches beside the damage |
-//! | `aborts` | rebuilds the aborted transactions of an unreadable segment |
+//! | `aborts` | rebuilds the aborted transactions of unreadable segments and lost rows |
 //! | `replace` | writes the objects and rows that replace the damaged ones |
 //!
 //! The plan only reads, and does the long downloads. The repair itself is an incarnation that borrows the shards of the damaged

@@ -1,20 +1,20 @@
 //! Replaces lost batches with empty ones, which clients skip. The intact batches beside them stay.
 //!
 //! Known markers are written again. Without its marker, an aborted transaction would hide its producer's later ones.
+//! A log's last offset also becomes a marker, because librdkafka commits the offset behind a marker, but not behind an empty batch.
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use ottla_lean::SortedMap;
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{
-    BatchHeader, BatchMut, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerInstance, TimestampMs,
-    crc::crc32c,
+    BatchHeader, BatchMut, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerEpoch, ProducerId,
+    ProducerInstance, TimestampMs, crc::crc32c,
 };
-use ottla_storage::{Aborted, Shard};
+use ottla_storage::{Aborted, OpenTransaction, Shard};
 
 use super::{
     ATTEMPTS, RepairError,
-    aborts::RebuiltLists,
+    aborts::{Rebuilt, RebuiltLists},
     loss::SKIPPED_OFFSETS,
     salvage::{self, Piece},
 };
@@ -46,26 +46,36 @@ impl Replacer<'_> {
     /// Repairs a log in one change. Lost runs are replaced as by a merge, with a row of a higher level.
     pub(super) async fn repair(
         &self,
-        DamagedLog { row, end, faults }: &DamagedLog,
+        DamagedLog { row, end, faults, .. }: &DamagedLog,
     ) -> Result<(), RepairError> {
         let state = LogState::decode(&row.state).unwrap_or_default();
         let epoch_at = |offset| {
             state.epochs.iter().rfind(|(_, first)| *first <= offset).map_or(LeaderEpoch(0), |it| it.0)
         };
-        let empty = |offsets: Range<Offset>| {
-            let mut segment = Replacement::new(row.id, &[]);
-            segment.cover(offsets.clone(), epoch_at(offsets.start));
-            segment
-        };
+        let is_end_unknown = faults.iter().any(|(fault, _)| matches!(fault, Fault::UnknownEnd(_)));
+        let new_end = if is_end_unknown { end.plus(SKIPPED_OFFSETS) } else { *end };
+        let list_at = |offset| self.lists.get(&(row.id, offset)).ok_or(RepairError::Changed);
         let (mut runs, mut level, mut change) =
-            (Replacement::new(row.id, &state.aborted), 1, Change::default());
+            (Replacement::new(row.id, new_end, &state.aborted), 1, Change::default());
+        // The gaps whose transactions the state has followed.
+        let mut saved_gaps = Vec::new();
         for (fault, _) in faults {
             match fault {
-                Fault::State => change.logs.push(LogRow { state: Bytes::new(), ..*row }),
                 Fault::Gap(offsets) if offsets.start < row.cut => {
-                    change.segments.push(self.upload(empty(offsets.clone()), offsets.clone(), None).await?);
+                    let mut new = Replacement::of_segment(row.id, new_end, &list_at(offsets.start)?.aborted);
+                    new.cover(offsets.clone(), epoch_at(offsets.start));
+                    change.segments.push(self.upload(new, offsets.clone(), None).await?);
                 }
-                Fault::Gap(offsets) => runs.cover(offsets.clone(), epoch_at(offsets.start)),
+                Fault::Gap(offsets) => {
+                    let list = list_at(offsets.start)?;
+                    if offsets.start < row.state_end {
+                        runs.add_markers(&list.aborted);
+                        saved_gaps.push((offsets.clone(), list));
+                    } else {
+                        runs.add_notes(&abort_notes(row.id, list));
+                    }
+                    runs.cover(offsets.clone(), epoch_at(offsets.start));
+                }
                 Fault::Run(placed, notes) => {
                     runs.add_notes(notes);
                     let pieces =
@@ -74,11 +84,8 @@ impl Replacer<'_> {
                     level = placed.level.saturating_add(1).max(level);
                 }
                 Fault::Segment(old) => {
-                    let aborted = self.lists.get(&old.object).map(|it| it.aborted.clone());
-                    let aborted =
-                        aborted.or((!old.has_aborted).then(Vec::new)).ok_or(RepairError::Changed)?;
-                    let (mut new, mut next) = (Replacement::new(row.id, &aborted), old.base);
-                    new.directory.aborted = aborted;
+                    let aborted = if old.has_aborted { &list_at(old.base)?.aborted[..] } else { &[] };
+                    let (mut new, mut next) = (Replacement::of_segment(row.id, new_end, aborted), old.base);
                     for piece in salvage::of_segment(&self.checker, old).await? {
                         let (end, epoch) = match &piece {
                             Piece::Kept(batch) => (batch.header().next_offset(), batch.header().leader_epoch),
@@ -90,14 +97,19 @@ impl Replacer<'_> {
                     change.segments.push(self.upload(new, old.base..old.end, Some(old)).await?);
                 }
                 Fault::SegmentRuns(old, damaged) => {
-                    let rest = self.copy_intact(old, damaged, row.start).await?;
+                    let rest = self.copy_intact(old, damaged, row.start..new_end).await?;
                     change.segments.push(self.upload(rest, old.base..old.end, Some(old)).await?);
                 }
-                Fault::UnknownEnd(_) | Fault::DirectoryCopy => {}
+                Fault::State | Fault::UnknownEnd(_) | Fault::DirectoryCopy => {}
             }
         }
-        if faults.iter().any(|(fault, _)| matches!(fault, Fault::UnknownEnd(_))) {
-            runs.cover(*end..end.plus(SKIPPED_OFFSETS), epoch_at(*end));
+        if is_end_unknown {
+            runs.add_notes(&abort_notes(row.id, list_at(*end)?));
+            runs.cover(*end..new_end, epoch_at(*end));
+        }
+        let new_state = with_aborts(state.clone(), &saved_gaps);
+        if new_state != state || faults.iter().any(|(fault, _)| *fault == Fault::State) {
+            change.logs.push(LogRow { state: new_state.encode(), ..*row });
         }
         let directory = runs.directory.encode();
         change.object = (!runs.batches.is_empty()).then(|| ObjectRow {
@@ -119,14 +131,13 @@ impl Replacer<'_> {
         &self,
         old: &SegmentRow,
         damaged: &[Run],
-        start: Offset,
+        log: Range<Offset>,
     ) -> Result<Replacement, RepairError> {
         let directory = self.checker.directory(old.object, old.size, old.directory_len).await?;
         let Directory { runs, aborted, .. } = directory.map_err(|_| RepairError::Changed)?;
-        let mut new = Replacement::new(old.log, &aborted);
-        new.directory.aborted = aborted;
+        let mut new = Replacement::of_segment(old.log, log.end, &aborted);
         for (_, run) in runs {
-            if run.next <= start {
+            if run.next <= log.start {
                 new.cover(run.base..run.next, run.epoch);
             } else if damaged.contains(&run) {
                 new.join(
@@ -171,14 +182,29 @@ impl Replacer<'_> {
 }
 
 impl Replacement {
-    fn new(log: LogId, aborted: &[Aborted]) -> Self {
+    /// `end` is the end of the log.
+    fn new(log: LogId, end: Offset, aborted: &[Aborted]) -> Self {
+        let nobody = ProducerInstance { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
+        let markers =
+            [(end.plus(-1), Marker { producer: nobody, outcome: Outcome::Commit })].into_iter().collect();
+        let mut new = Self { log, directory: Directory::default(), batches: Vec::new(), markers };
+        new.add_markers(aborted);
+        new
+    }
+
+    fn of_segment(log: LogId, end: Offset, aborted: &[Aborted]) -> Self {
+        let mut new = Self::new(log, end, aborted);
+        new.directory.aborted = aborted.to_vec();
+        new
+    }
+
+    fn add_markers(&mut self, aborted: &[Aborted]) {
         // Consumers ignore the epoch of a marker.
         let marker = |it: &Aborted| Marker {
             producer: ProducerInstance::new(it.producer_id.0, 0),
             outcome: Outcome::Abort,
         };
-        let markers = aborted.iter().map(|it| (it.last, marker(it))).collect();
-        Self { log, directory: Directory::default(), batches: Vec::new(), markers }
+        self.markers.extend(aborted.iter().map(|it| (it.last, marker(it))));
     }
 
     /// Keeps the notes of a lost run, because the log's row may not include them yet.
@@ -235,6 +261,43 @@ impl Replacement {
         self.directory.push(self.log, run, bytes);
         self.batches.extend_from_slice(bytes);
     }
+}
+
+/// The notes with which the next owner follows the markers of a gap behind the state.
+fn abort_notes(log: LogId, list: &Rebuilt) -> Vec<Note> {
+    let note = |(aborted, open): (&Aborted, &OpenTransaction)| {
+        let batch =
+            Marker { producer: open.producer, outcome: Outcome::Abort }.to_batch(TimestampMs::NONE, 0);
+        let header = BatchHeader::parse(&batch).expect("a marker has a header");
+        Note {
+            log,
+            header: BatchHeader { base_offset: aborted.last, ..header },
+            outcome: Some(Outcome::Abort),
+        }
+    };
+    list.aborted.iter().zip(&list.assumed).map(note).collect()
+}
+
+/// Makes a state agree with the new markers in these gaps. Its transactions that span such a marker begin behind it.
+fn with_aborts(mut state: LogState, gaps: &[(Range<Offset>, &Rebuilt)]) -> LogState {
+    let is_lost = |offset| gaps.iter().any(|(offsets, _)| offsets.contains(&offset));
+    let added = Vec::from_iter(gaps.iter().flat_map(|(_, list)| &list.aborted).copied());
+    let new_first = |producer: ProducerId, offsets: Range<Offset>| {
+        let marker = added.iter().rfind(|it| it.producer_id == producer && offsets.contains(&it.last));
+        marker.map_or(offsets.start, |it| it.last.plus(1))
+    };
+    state.aborted.iter_mut().for_each(|it| it.first = new_first(it.producer_id, it.first..it.last));
+    state.open.retain_mut(|open| {
+        let before = open.first;
+        open.first = new_first(open.producer.id, before..Offset(i64::MAX));
+        let producer = state.producers.iter().find(|it| it.producer_id == open.producer.id);
+        let last = producer.and_then(|it| it.batches.last()).map(|it| it.base_offset);
+        // Without a later batch, its marker may never come.
+        (open.first == before && !is_lost(before)) || last.is_some_and(|it| it >= open.first && !is_lost(it))
+    });
+    state.aborted.extend(added);
+    state.aborted.lean_sort_by_key(|it| it.last);
+    state
 }
 
 /// Adds an empty batch that ends with these offsets, if there are any. Its run covers those that do not fit.

@@ -26,15 +26,25 @@ pub(super) async fn of_run(
     is_inline: bool,
     run: Run,
 ) -> Result<Vec<Piece>, RepairError> {
+    let pieces = of_present_run(checker, object, is_inline, run).await?.unwrap_or_default();
+    let is_found = pieces.iter().any(|piece| piece.lost().is_some());
+    Ok(if is_found { pieces } else { vec![Piece::Lost(run.base..run.next)] })
+}
+
+/// The pieces of any run. `None` if its object is missing.
+pub(super) async fn of_present_run(
+    checker: &Checker<'_>,
+    object: ObjectId,
+    is_inline: bool,
+    run: Run,
+) -> Result<Option<Vec<Piece>>, RepairError> {
     let bytes = if is_inline {
         let body = checker.meta.body(object).await?;
         body.map(|body| body.slice(body.len().min(run.at as usize)..body.len().min(run.range().end)))
     } else {
         checker.get(object, run.at, run.len).await?
     };
-    let pieces = split(&bytes.unwrap_or_default(), run.len, run.base..run.next, run.epoch);
-    let is_found = pieces.iter().any(|piece| piece.lost().is_some());
-    Ok(if is_found { pieces } else { vec![Piece::Lost(run.base..run.next)] })
+    Ok(bytes.map(|bytes| split(&bytes, run.len, run.base..run.next, run.epoch)))
 }
 
 /// The pieces of a segment, without the help of its directory.

@@ -79,11 +79,21 @@ pub(super) async fn begin_as(
     broker: &Broker,
     producer: ProducerInstance,
 ) -> ProducerInstance {
+    write_in_transaction(cluster, topic, broker, producer, 0).await;
+    producer
+}
+
+pub(super) async fn write_in_transaction(
+    cluster: &SimCluster,
+    topic: &TopicRow,
+    broker: &Broker,
+    producer: ProducerInstance,
+    sequence: i32,
+) {
     let (log, key) = (topic.logs[0], producer.id.0 as u32);
     coordinate(cluster, topic, producer, Step::Add(log)).await;
-    let batch = build(builder(producer, 0).transactional(), &[(key, Some(1))], Compression::None);
+    let batch = build(builder(producer, sequence).transactional(), &[(key, Some(1))], Compression::None);
     broker.write(log, batch).await.unwrap();
-    producer
 }
 
 /// Reads as a consumer of committed records does, up to the last stable offset.
