@@ -30,6 +30,25 @@ static NEW: Cause = Cause {
 };
 
 #[test]
+fn doctor_does_not_call_a_bucket_well_before_its_first_scrub() {
+    static NOT_SCRUBBED: Cause = Cause {
+        code: "bucket-not-scrubbed",
+        severity: Severity::Note,
+        what: "",
+        why: "",
+        fix: "",
+        command: None,
+        ends_after: None,
+    };
+    let (broker, _clock, shell) = with_manual_clock();
+    broker.broker().conditions().set(&NOT_SCRUBBED, vec![Case::of_broker(&"it has not looked")]);
+    shell.check(
+        "ottla doctor | tail -4",
+        "skipped  bucket [..]\n[..]not checked: at broker 0, it has not looked[..]\n\nFound no fault. Could not complete 1 check.",
+    );
+}
+
+#[test]
 fn doctor_shows_a_cause_that_it_does_not_know_with_its_age_and_its_gaps() {
     let (broker, clock, shell) = with_manual_clock();
     let (table, address) = (broker.broker().conditions(), broker.address());

@@ -14,6 +14,15 @@ pub(crate) static OBJECTS_DAMAGED: Cause = Cause {
     command: None,
     ends_after: None,
 };
+pub(crate) static NOT_SCRUBBED: Cause = Cause {
+    code: "bucket-not-scrubbed",
+    severity: Severity::Note,
+    what: "The broker has not looked for missing segments since it joined the cluster.",
+    why: "Records may be missing without a report.",
+    fix: "The search begins 15 seconds after the start, and needs no action.",
+    command: None,
+    ends_after: None,
+};
 pub(crate) static NOT_LOADED: Cause = Cause {
     code: "partitions-not-loaded",
     severity: Severity::Problem,

@@ -92,6 +92,12 @@ pub(super) async fn keep_confirming(upkeep: &Upkeep, incarnation: &Incarnation) 
     }
 }
 
+/// Waits until the first of the present suspects are examined, and their damage is reported.
+pub(super) async fn await_verdicts(upkeep: &Upkeep) {
+    sleep(2 * PAUSE).await;
+    drop(upkeep.findings.0.lock().await);
+}
+
 impl<'a> Examiner<'a> {
     /// Waits for its turn. Then forgets the findings of the shards that have left, and loads those of new ones.
     pub(super) async fn new(upkeep: &'a Upkeep, incarnation: &'a Incarnation) -> Result<Self, Lost> {

@@ -8,14 +8,15 @@ use std::{convert::Infallible, future::pending, time::Duration};
 
 use ottla_lean::boxed;
 use ottla_records::{TimestampMs, crc::crc32c};
-use ottla_storage::{BucketCall, Clock};
+use ottla_storage::{BucketCall, Clock, conditions::Case};
 use tokio::time::{Instant, sleep};
 
-use super::Upkeep;
+use super::{Upkeep, damage::await_verdicts};
 use crate::{
     bucket::FetchError,
+    conditions::causes::NOT_SCRUBBED,
     incarnation::Incarnation,
-    meta::{Lost, SegmentRow},
+    meta::{Lost, SegmentRow, ShardSet},
     objects::{IncarnationId, ObjectId},
 };
 
@@ -64,12 +65,23 @@ pub(super) async fn keep_scrubbing(upkeep: &Upkeep, incarnation: &Incarnation) -
         page: None,
         is_listing_failed: false,
     };
+    let mut is_unchecked =
+        !incarnation.meta.segments_by_object(ShardSet::ALL, ObjectId::default()).await?.is_empty();
+    let case =
+        is_unchecked.then(|| Case::of_broker(&"the first search for missing segments has not finished"));
+    upkeep.conditions.set(&NOT_SCRUBBED, Vec::from_iter(case));
     sleep(FIRST_PAUSE).await;
     let mut since = None;
     loop {
         let (began, now) = (Instant::now(), upkeep.time.wall());
         let since = since.replace(now).unwrap_or(now);
-        scrub.round(&|object| interval.is_some_and(|it| is_due(object, it, since, now))).await?;
+        let is_complete =
+            scrub.round(&|object| interval.is_some_and(|it| is_due(object, it, since, now))).await?;
+        if is_unchecked && is_complete {
+            await_verdicts(upkeep).await;
+            upkeep.conditions.set(&NOT_SCRUBBED, Vec::new());
+            is_unchecked = false;
+        }
         sleep(round_time.saturating_sub(began.elapsed()).max(ROUND_MIN)).await;
     }
 }
@@ -83,14 +95,16 @@ fn is_due(object: ObjectId, interval: Duration, since: TimestampMs, now: Timesta
 }
 
 impl Scrub<'_> {
+    /// Returns whether the bucket has answered for each segment.
     #[boxed]
-    async fn round(&mut self, is_due: &(dyn Fn(ObjectId) -> bool + Sync)) -> Result<(), Lost> {
+    async fn round(&mut self, is_due: &(dyn Fn(ObjectId) -> bool + Sync)) -> Result<bool, Lost> {
         let (shards, bytes) = {
             let state = self.upkeep.state.read();
             (*state.shards.served(), state.logs.all().values().map(|it| it.segment_bytes).sum::<u64>())
         };
         self.dollars_per_second = bytes.max(COUNTED_BYTES_MIN) as f64 * DOLLARS_PER_BYTE_SECOND;
         self.is_listing_failed = false;
+        let mut is_complete = true;
         let (suspects, mut after) = (&self.upkeep.reader.suspects, ObjectId::default());
         while bytes > 0
             && let rows @ [.., last] = &self.incarnation.meta.segments_by_object(shards, after).await?[..]
@@ -105,12 +119,13 @@ impl Scrub<'_> {
                     Err(FetchError::Lost(lost)) => return Err(lost),
                     Err(FetchError::Invalid(..)) => suspects.add(row.log, row.end.plus(-1)),
                     // The bucket reports its own failures.
-                    Ok(()) | Err(_) => {}
+                    Err(_) => is_complete = false,
+                    Ok(()) => {}
                 }
             }
         }
         self.page = None;
-        Ok(())
+        Ok(is_complete)
     }
 
     /// The objects must come in the order of their keys.

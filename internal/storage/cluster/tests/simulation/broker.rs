@@ -65,9 +65,10 @@ impl Broker {
         self.cluster().epoch(Shard::of_log(log))
     }
 
-    /// The codes of its present conditions, in order, with spaces between them.
+    /// The codes of its present conditions, in order, with spaces between them. The note of each start is left out.
     pub fn conditions(&self) -> String {
-        let all = self.storage.conditions().unwrap().all();
+        let mut all = self.storage.conditions().unwrap().all();
+        all.retain(|it| it.cause.code != "bucket-not-scrubbed");
         Vec::from_iter(all.iter().filter(|it| !it.cases.is_empty()).map(|it| it.cause.code)).join(" ")
     }
 

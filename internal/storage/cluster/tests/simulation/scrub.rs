@@ -11,6 +11,7 @@ use ottla_storage_cluster::{
     objects::{ObjectError, Objects, Revision},
 };
 use ottla_storage_sim::{SimCluster, SimHost};
+use ottla_testing_internal::within;
 use tokio::time::sleep;
 
 use super::broker::{Broker, batch, cluster, millis, options, seconds};
@@ -97,6 +98,22 @@ async fn listings_find_a_lost_segment_without_downloading_the_others() {
     assert_eq!([after[0] - before[0], after[1] - before[1]], [3, 2]);
     cluster.replace_object(key, bytes);
     broker.await_conditions("").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_says_that_it_has_not_searched_until_it_reports_the_result() {
+    for (count, is_lost) in [(0, false), (3, false), (3, true)] {
+        let (cluster, topic) = with_segments(count, 1000).await;
+        if is_lost {
+            cluster.replace_object(&cluster.keys()[1], None);
+        }
+        let broker = Broker::start(&cluster, &topic, scrubbing(1, None)).await;
+        let is_pending = || !broker.storage.conditions().unwrap().cases("bucket-not-scrubbed").is_empty();
+        sleep(millis(1)).await;
+        assert_eq!(is_pending(), count > 0);
+        assert!(within(seconds(30), async || !is_pending()).await);
+        assert_eq!(broker.conditions(), if is_lost { "objects-damaged" } else { "" });
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -194,8 +194,13 @@ impl Report {
         Self { status: checks.iter().map(|it| it.status).max().unwrap_or(Status::Ok), checks }
     }
 
-    /// The report with more checks.
-    pub fn with(self, more: Vec<Check>) -> Self {
+    /// The report with more checks. Each replaces a check of its name that has only skipped parts, and keeps those.
+    pub fn with(mut self, mut more: Vec<Check>) -> Self {
+        for check in &mut more {
+            let replaced =
+                self.checks.extract_if(.., |it| it.name == check.name && it.status == Status::Skipped);
+            check.skip(&Vec::from_iter(replaced.flat_map(|it| it.skipped)));
+        }
         Self::new(self.checks.into_iter().chain(more).collect())
     }
 
@@ -307,6 +312,17 @@ fn wrapped(text: &str, indent: usize, width: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::{Check, Report, Status};
+
+    #[test]
+    fn a_probed_bucket_keeps_the_gaps_that_brokers_report() {
+        let mut reported = Check::new("bucket", "reported");
+        reported.skip(&["no scrub yet".into()]);
+        let report = Report::new(vec![reported]).with(vec![Check::new("bucket", "probed")]);
+        let [Check { status, summary, skipped, .. }] = &report.checks[..] else { panic!("{report:?}") };
+        assert_eq!((*status, &**summary, &*skipped.concat()), (Status::Skipped, "probed", "no scrub yet"));
+    }
+
     #[test]
     fn text_is_escaped_and_fits_the_width() {
         assert_eq!(super::wrapped("one two three\n 4", 2, 9), "one two\n  three\\n\n  4\n");

@@ -17,6 +17,8 @@ use crate::doctor::{
 /// The check for the conditions that belong to no other, and for those that are unknown.
 const OTHERS: &str = "conditions";
 const BACKUP: &str = "backup";
+/// This note means that the broker does not know yet whether objects are missing.
+const NOT_SCRUBBED: &str = "bucket-not-scrubbed";
 /// Doctor finds these faults itself too, and knows more about them. Its findings replace the conditions.
 const JUDGED_HERE: [&str; 8] = [
     "bucket-fails",
@@ -46,7 +48,10 @@ pub fn add(checks: &mut Vec<Check>, cluster: &Cluster, flags: &Flags, ottla: Com
     for (id, answer) in &cluster.conditions.known {
         checks.extend(answer.backup.as_ref().map(|it| backup(it, *id)));
         for it in answer.conditions.iter().filter(|it| !it.cases.is_empty() || it.left_out > 0) {
-            if !replaced.contains(&&*it.cause.code) {
+            if it.cause.code == NOT_SCRUBBED {
+                let gaps = it.cases.iter().map(|case| format!("at broker {id}, {}", case.detail));
+                named(checks, "bucket", cluster).skip(&Vec::from_iter(gaps));
+            } else if !replaced.contains(&&*it.cause.code) {
                 let check = named(checks, check_of(&it.cause.code), cluster);
                 add_cases(check, it, *id, cluster.description.brokers.len() > 1, ottla);
             }
