@@ -21,6 +21,7 @@ mod measured;
 mod moves;
 mod out_of_touch;
 mod queue_retention;
+mod recreated_topics;
 mod registry;
 mod relays;
 mod schedules;
