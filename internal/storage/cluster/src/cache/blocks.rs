@@ -19,7 +19,7 @@ use ottla_lean::SortedMap;
 use ottla_storage::read_ahead::ANNOUNCED_KEPT_FOR;
 use tokio::time::Instant;
 
-use super::block::Block;
+use super::block::{Block, Kind};
 use crate::objects::ObjectId;
 
 /// How many blocks before a run are tried. Blocks of one object can overlap.
@@ -84,6 +84,11 @@ impl Blocks {
         before.take(CANDIDATES).map(|(_, block)| block).find(|block| block.range.end >= end).cloned()
     }
 
+    /// The start of the first block that begins at this position or later.
+    pub(super) fn next_start(&self, object: ObjectId, position: usize) -> Option<usize> {
+        self.by_location.range((object, position)..=(object, usize::MAX)).next().map(|(_, it)| it.range.start)
+    }
+
     /// Lets readers find a block. Its memory does not count yet.
     pub(super) fn list(&mut self, block: Block) -> Arc<Block> {
         let block = Arc::new(block);
@@ -94,7 +99,11 @@ impl Blocks {
     /// Counts a block that has its bytes now.
     pub(super) fn note_loaded(&mut self, block: &Arc<Block>) {
         block.is_loaded.store(true, Relaxed);
-        if !self.is_listed(block) || self.is_awaited(block) {
+        if self.is_awaited(block) {
+            // Its consumer could not have used it earlier.
+            return self.keep_until(block, 0);
+        }
+        if !self.is_listed(block) {
             return;
         }
         if block.kind.is_live() {
@@ -135,9 +144,20 @@ impl Blocks {
         let now = Instant::now();
         let old = self.awaited.values().take_while(|it| now >= it.used_at + ANNOUNCED_KEPT_FOR);
         for block in Vec::from_iter(old.filter_map(Awaited::loaded)) {
-            self.take(&block);
-            self.add_spare(&block);
+            self.release(&block);
         }
+    }
+
+    /// The loaded window that has been unused for longest, if the time of its last use passes this test.
+    pub(super) fn unused_window(&self, is_old: impl Fn(Instant) -> bool) -> Option<Arc<Block>> {
+        let old = self.awaited.values().take_while(|it| is_old(it.used_at));
+        old.filter(|it| it.block.kind == Kind::Window).find_map(Awaited::loaded)
+    }
+
+    /// Makes an awaited block spare.
+    pub(super) fn release(&mut self, block: &Arc<Block>) {
+        self.take(block);
+        self.add_spare(block);
     }
 
     /// Forgets a block. A live one counts until it is the oldest.

@@ -28,9 +28,11 @@ const SHARED_BYTES: usize = 256 << 10;
 /// It takes at most this share of the allowance, so that the downloads of one read grow alike.
 const ALLOWANCE_SHARES: usize = 16;
 /// It also takes at most this share of the free memory. Many consumers would otherwise evict the runs of one another.
-const MEMORY_SHARES: usize = 128;
+const MEMORY_SHARES: usize = 8;
 const FIRST_ALLOWANCE: usize = 1 << 20;
 const ALLOWANCE_MAX: usize = 8 << 20;
+/// Consumers must get this many bytes for each byte that the cache takes from a consumer that is behind.
+const BYTES_PER_RELEASED_BYTE: usize = 6;
 
 /// The needs of a read.
 #[derive(Clone, Copy)]
@@ -63,6 +65,9 @@ pub(super) struct Downloads {
     /// The bytes that downloads may take from the runs of other logs. Each byte that consumers get from such a download adds one
     /// and a half. So consumers of scattered partitions download at most 2.5 times their bytes.
     allowance: usize,
+    /// The bytes of released windows that reads have not made up for. They never exceed the memory of replays. So consumers that
+    /// pause in turn do not keep evicting the windows of one another.
+    released: usize,
 }
 
 impl Downloads {
@@ -70,7 +75,7 @@ impl Downloads {
         let mut blocks = Blocks::default();
         blocks.bytes_max = bytes_max;
         let window = ReadAheadWindow::new(bytes_max as u64, window_bytes as u64);
-        Self { blocks, window, turns: Turns::default(), allowance: FIRST_ALLOWANCE }
+        Self { blocks, window, turns: Turns::default(), allowance: FIRST_ALLOWANCE, released: 0 }
     }
 
     /// The block for each of the first needed runs, and whether it is new. A read that must return a batch gets at least one.
@@ -118,11 +123,8 @@ impl Downloads {
     pub(super) fn note_read(&mut self, taken: &[Taken]) -> Vec<Arc<Block>> {
         for Taken { block, run_at, range } in taken {
             self.blocks.note_read(block, range.end);
-            self.turns.note_read(
-                block.object,
-                *run_at,
-                if block.kind == Kind::Window { range.len() } else { 0 },
-            );
+            self.turns.note_read(block.object, *run_at);
+            self.released = self.released.saturating_sub(range.len() / BYTES_PER_RELEASED_BYTE);
             if block.kind == Kind::Shared {
                 let counted = block.announced_bytes.load(Relaxed).min(range.len());
                 block.announced_bytes.fetch_sub(counted, Relaxed);
@@ -159,7 +161,9 @@ impl Downloads {
             let free = (self.window.bytes() as usize).saturating_sub(self.blocks.awaited_bytes());
             let share = (self.allowance / ALLOWANCE_SHARES).min(free / MEMORY_SHARES);
             // Only whole runs are of use, and the next ones probably have a similar length.
-            let more = if share < placed.run.len as usize { 0 } else { share.min(grown - end) };
+            let whole = share - share % (placed.run.len as usize).max(1);
+            let next_block = self.blocks.next_start(placed.object, end).unwrap_or(size);
+            let more = whole.min(grown.min(next_block) - end);
             if demand.is_announced && !self.fits(end + more - start) {
                 return None;
             }
@@ -187,11 +191,13 @@ impl Downloads {
         let window = start..adjacent_end(&runs[index..], window_bytes).max(needed.end);
         let asked = needed.len().min(request.max_bytes);
         let saves_downloads = window.end > needed.end && 2 * window.len() >= 3 * asked;
-        if (goes_on || saves_downloads) && self.has_room(&window) {
+        let is_first = index == 0 && request.at_least_one;
+        // A read that cannot wait may use the memory that other windows leave free.
+        let may_use_rest = is_first && !is_announced && saves_downloads && self.fits(window.len());
+        if may_use_rest || ((goes_on || saves_downloads) && self.has_room(&window)) {
             return Some(self.add_window(Block::empty(object, window, Kind::Window)));
         }
-        let may_wait = demand.may_wait && saves_downloads && (index > 0 || !request.at_least_one);
-        if may_wait && self.turns.wait(object, window, (!is_announced).then_some(asked)) {
+        if demand.may_wait && saves_downloads && !is_first && self.turns.wait(object, window, is_announced) {
             return None;
         }
         // The cache could not keep the rest of a run for the next fetch. So the read ends with a whole one.
@@ -218,6 +224,13 @@ impl Downloads {
     fn measure_room(&mut self) {
         self.blocks.expire();
         self.window.set_memory(self.blocks.replay_bytes_max() as u64);
+        // A consumer that is behind must not keep the memory from those that wait.
+        while let Some(block) = self.blocks.unused_window(|used_at| self.turns.is_behind(used_at))
+            && (self.released + block.range.len()) as u64 <= self.window.bytes()
+        {
+            self.released += block.range.len();
+            self.blocks.release(&block);
+        }
     }
 
     fn has_room(&self, window: &Range<usize>) -> bool {

@@ -18,6 +18,8 @@ const MIB: usize = 1 << 20;
 const CACHE_BYTES: usize = 24 * MIB;
 /// The speed at which a consumer takes its responses.
 const CONSUMER_BYTES_PER_SECOND: f64 = 100e6;
+/// No fetch leaves a partition out after it has waited this long.
+const WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// How a client orders the partitions of its next fetch.
 #[derive(Clone, Copy, Debug)]
@@ -29,18 +31,37 @@ enum Order {
     Fixed,
 }
 
+const ORDERS: [Order; 3] = [Order::Rotating, Order::Session, Order::Fixed];
+
 /// Fetches with the default sizes of Kafka's clients, and reads as the handler of Fetch does.
 struct Consumer {
-    /// Each log with its next offset, and whether the last response had records of it.
-    positions: Vec<(Arc<dyn Log>, Offset, bool)>,
+    positions: Vec<Position>,
     order: Order,
     partition_bytes: usize,
+    bytes_per_second: f64,
+    /// The longest time during which all fetches have left a partition out.
+    longest_wait: Duration,
+}
+
+struct Position {
+    log: Arc<dyn Log>,
+    next: Offset,
+    /// Whether the last response had records of it.
+    has_records: bool,
+    waits_since: Option<Instant>,
 }
 
 impl Consumer {
     fn new<'a>(logs: impl IntoIterator<Item = &'a Arc<dyn Log>>, order: Order) -> Self {
-        let positions = logs.into_iter().map(|log| (log.clone(), Offset::ZERO, false)).collect();
-        Self { positions, order, partition_bytes: MIB }
+        let start = |log: &Arc<dyn Log>| Position {
+            log: log.clone(),
+            next: Offset::ZERO,
+            has_records: false,
+            waits_since: None,
+        };
+        let (positions, bytes_per_second) =
+            (logs.into_iter().map(start).collect(), CONSUMER_BYTES_PER_SECOND);
+        Self { positions, order, partition_bytes: MIB, bytes_per_second, longest_wait: Duration::ZERO }
     }
 
     /// Returns the size of the response.
@@ -48,11 +69,11 @@ impl Consumer {
         let (mut total, mut announced) = (0, 1);
         for index in 0..self.positions.len() {
             let max_bytes = self.partition_bytes.min(50 * MIB - total);
-            for (log, offset, _) in self.positions.iter().take(index + 16).skip(announced) {
-                log.prepare_read(ReadRequest { at_least_one: false, ..ReadRequest::new(*offset, max_bytes) });
+            for Position { log, next, .. } in self.positions.iter().take(index + 16).skip(announced) {
+                log.prepare_read(ReadRequest { at_least_one: false, ..ReadRequest::new(*next, max_bytes) });
                 announced += 1;
             }
-            let (log, next, has_records) = &mut self.positions[index];
+            let Position { log, next, has_records, waits_since } = &mut self.positions[index];
             let mut got = 0;
             loop {
                 let request = ReadRequest::new(*next, max_bytes - got);
@@ -70,12 +91,17 @@ impl Consumer {
                 }
             }
             (total, *has_records) = (total + got, got > 0);
+            let is_left_out = got == 0 && *next < log.bounds().high_watermark;
+            *waits_since = is_left_out.then(|| waits_since.unwrap_or_else(Instant::now));
+            self.longest_wait = self.longest_wait.max(waits_since.map_or(Duration::ZERO, |it| it.elapsed()));
         }
         match self.order {
             Order::Rotating => self.positions.rotate_left(1),
             Order::Session => {
-                let (last, first): (Vec<_>, Vec<_>) = self.positions.drain(..).partition(|it| it.2);
-                self.positions = [first, last].concat();
+                let (last, mut first): (Vec<_>, Vec<_>) =
+                    self.positions.drain(..).partition(|it| it.has_records);
+                first.extend(last);
+                self.positions = first;
             }
             Order::Fixed => {}
         }
@@ -83,12 +109,18 @@ impl Consumer {
     }
 
     /// Reads to the end, and returns the bytes.
-    async fn replay(mut self, broker: &Broker) -> usize {
+    async fn replay(&mut self, broker: &Broker) -> usize {
+        self.read(broker, usize::MAX).await
+    }
+
+    /// The same, but with at most this many fetches.
+    async fn read(&mut self, broker: &Broker, fetches: usize) -> usize {
         let mut total = 0;
-        while let bytes @ 1.. = self.fetch().await {
+        for _ in 0..fetches {
+            let bytes @ 1.. = self.fetch().await else { break };
             total += bytes;
             assert!(broker.storage.metrics().bucket.unwrap().cache_bytes <= CACHE_BYTES);
-            sleep(Duration::from_secs_f64(bytes as f64 / CONSUMER_BYTES_PER_SECOND)).await;
+            sleep(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second)).await;
         }
         total
     }
@@ -112,6 +144,12 @@ async fn cold(cluster: &SimCluster, topic: &TopicRow, broker: Broker, delay: Dur
 fn downloads(broker: &Broker, earlier: (u64, u64)) -> (u64, u64) {
     let calls = &broker.storage.metrics().bucket.unwrap().calls[BucketCall::Get as usize];
     (calls.requests - earlier.0, calls.bytes - earlier.1)
+}
+
+/// The bytes downloaded for each of these bytes, and the GETs for 4 MiB of them.
+fn cost(broker: &Broker, earlier: (u64, u64), bytes: usize) -> (f64, f64) {
+    let (requests, downloaded) = downloads(broker, earlier);
+    (downloaded as f64 / bytes as f64, (requests * (4 << 20)) as f64 / bytes as f64)
 }
 
 /// A cluster whose first `filled` logs each have this many batches of this size in segments.
@@ -144,9 +182,7 @@ async fn check_replay_of_48_partitions(batches: usize, len: usize, orders: &[Ord
             let bytes = Consumer::new(broker.logs.values(), *order).replay(&broker).await;
             times.push(began.elapsed());
             assert_eq!(bytes, 48 * batches * batch(0, len).bytes.len());
-            let (requests, downloaded) = downloads(&broker, at_start);
-            let (factor, gets) =
-                (downloaded as f64 / bytes as f64, (requests * (4 << 20)) as f64 / bytes as f64);
+            let (factor, gets) = cost(&broker, at_start, bytes);
             println!(
                 "{order:?} at {delay} ms: {factor:.2} times the bytes, {gets:.2} GETs for 4 MiB, {times:?}"
             );
@@ -165,22 +201,126 @@ async fn a_replay_of_48_partitions_downloads_each_byte_once() {
 #[ignore = "a measurement with 600 MB"]
 async fn full_replays_of_48_partitions() {
     for (batches, len) in [(12, 250_000), (170, 70_000)] {
-        check_replay_of_48_partitions(batches, len, &[Order::Rotating, Order::Session, Order::Fixed]).await;
+        check_replay_of_48_partitions(batches, len, &ORDERS).await;
     }
+}
+
+/// Three members read 16 partitions each. The first one makes a pause after each of these numbers of fetches, in a replay of its own.
+/// A member that dies costs the same, because its successor goes on at its offsets.
+async fn check_group_with_a_pause(batches: usize, len: usize, orders: &[Order], pauses_after: &[usize]) {
+    let (cluster, topic, mut broker) = in_segments(48, 48, batches, len).await;
+    for order in orders {
+        for fetches in pauses_after {
+            broker = cold(&cluster, &topic, broker, millis(40)).await;
+            let (at_start, broker) = (downloads(&broker, (0, 0)), &broker);
+            let member = |number: usize| async move {
+                let mut consumer = Consumer::new(broker.logs.values().skip(16 * number).take(16), *order);
+                if number > 0 {
+                    let bytes = consumer.replay(broker).await;
+                    assert!(consumer.longest_wait <= WAIT_MAX);
+                    return bytes;
+                }
+                let bytes = consumer.read(broker, *fetches).await;
+                sleep(seconds(15)).await;
+                bytes + consumer.replay(broker).await
+            };
+            let bytes: usize = join_all((0..3).map(member)).await.into_iter().sum();
+            assert_eq!(bytes, 48 * batches * batch(0, len).bytes.len());
+            let (factor, gets) = cost(broker, at_start, bytes);
+            println!(
+                "{order:?}, pause after {fetches}: {factor:.2} times the bytes, {gets:.2} GETs for 4 MiB"
+            );
+            assert!(factor <= 1.2 && gets <= 4.0);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_pauses_leaves_its_windows_to_the_others() {
+    check_group_with_a_pause(12, 250_000, &[Order::Rotating], &[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "a measurement with 600 MB"]
+async fn full_replays_of_a_group_with_a_pause() {
+    for (batches, len) in [(12, 250_000), (170, 70_000)] {
+        check_group_with_a_pause(batches, len, &ORDERS, &[1, 4]).await;
+    }
+}
+
+/// Each member falls behind in each of its pauses.
+#[tokio::test(start_paused = true)]
+#[ignore = "a measurement with 600 MB"]
+async fn members_that_pause_in_turn_evict_few_windows_of_one_another() {
+    let (cluster, topic, broker) = in_segments(48, 48, 170, 70_000).await;
+    let broker = &cold(&cluster, &topic, broker, millis(40)).await;
+    let at_start = downloads(broker, (0, 0));
+    let member = |number: usize| async move {
+        let mut consumer = Consumer::new(broker.logs.values().skip(16 * number).take(16), Order::Rotating);
+        let mut total = 0;
+        sleep(millis(300) * number as u32).await;
+        while let bytes @ 1.. = consumer.read(broker, 6).await {
+            total += bytes;
+            sleep(seconds(1)).await;
+        }
+        total
+    };
+    let (factor, gets) = cost(broker, at_start, join_all((0..3).map(member)).await.into_iter().sum());
+    println!("{factor:.2} times the bytes, {gets:.2} GETs for 4 MiB");
+    assert!(factor <= 1.2 && gets <= 4.0);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "a measurement with 600 MB"]
+async fn full_replays_of_slow_consumers() {
+    for (batches, len) in [(12, 250_000), (170, 70_000)] {
+        let (cluster, topic, mut broker) = in_segments(48, 48, batches, len).await;
+        for bytes_per_second in [20e6, 10e6] {
+            broker = cold(&cluster, &topic, broker, millis(40)).await;
+            let at_start = downloads(&broker, (0, 0));
+            let mut consumer =
+                Consumer { bytes_per_second, ..Consumer::new(broker.logs.values(), Order::Rotating) };
+            let (factor, gets) = cost(&broker, at_start, consumer.replay(&broker).await);
+            println!(
+                "{bytes_per_second} bytes a second: {factor:.2} times the bytes, {gets:.2} GETs for 4 MiB"
+            );
+            assert!(factor <= 1.2 && consumer.longest_wait <= WAIT_MAX);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_partition_waits_long_beside_a_slow_replay() {
+    let (cluster, topic, broker) = in_segments(28, 28, 12, 250_000).await;
+    let broker = cold(&cluster, &topic, broker, millis(40)).await;
+    let mut slow =
+        Consumer { bytes_per_second: 5e6, ..Consumer::new(broker.logs.values().take(24), Order::Session) };
+    let mut quick = Consumer::new(broker.logs.values().skip(24), Order::Fixed);
+    let later = async {
+        sleep(millis(500)).await;
+        quick.replay(&broker).await
+    };
+    tokio::join!(slow.replay(&broker), later);
+    assert!((seconds(1)..=WAIT_MAX).contains(&slow.longest_wait), "{:?}", slow.longest_wait);
+    assert!(quick.longest_wait < millis(500), "{:?}", quick.longest_wait);
 }
 
 #[tokio::test(start_paused = true)]
 async fn windows_of_a_consumer_that_has_gone_hold_no_partition_back() {
     let (cluster, topic, broker) = in_segments(16, 16, 16, 250_000).await;
     let broker = cold(&cluster, &topic, broker, millis(1)).await;
-    Consumer::new(broker.logs.values().take(8), Order::Fixed).fetch().await;
+    Consumer::new(broker.logs.values().take(8), Order::Fixed).read(&broker, 1).await;
     let mut consumer = Consumer::new(broker.logs.values().skip(8), Order::Fixed);
     consumer.fetch().await;
-    assert_eq!(consumer.positions.iter().filter(|it| it.2).count(), 1, "the others wait for a window");
-    for _ in 0..3 {
-        consumer.fetch().await;
-    }
-    assert!(consumer.positions.iter().all(|it| it.1 > Offset::ZERO));
+    assert_eq!(
+        consumer.positions.iter().filter(|it| it.has_records).count(),
+        1,
+        "the others wait for a window"
+    );
+    consumer.read(&broker, 5).await;
+    assert!(consumer.positions.iter().filter(|it| it.has_records).count() >= 4);
+    consumer.replay(&broker).await;
+    assert!(consumer.longest_wait < millis(500), "{:?}", consumer.longest_wait);
 }
 
 #[tokio::test(start_paused = true)]
@@ -193,11 +333,11 @@ async fn a_large_fetch_gets_all_that_it_asks_for() {
     let mut consumer =
         Consumer { partition_bytes: 20 * MIB, ..Consumer::new(broker.logs.values(), Order::Fixed) };
     consumer.fetch().await;
-    assert_eq!(consumer.positions[0].1, Offset(80));
+    assert_eq!(consumer.positions[0].next, Offset(80));
 }
 
 /// Twelve members read 1,200 partitions, which have a run in each of this many objects.
-async fn check_twelfths(objects: usize) {
+async fn check_twelfths(objects: usize, gets_max: u64) {
     let (cluster, topic) = cluster(1200).await;
     let uploads_only = Options { inline_bytes_per_second: 0, ..defaults() };
     let (mut broker, small) = (Broker::start(&cluster, &topic, uploads_only).await, batch(0, 3000));
@@ -211,7 +351,8 @@ async fn check_twelfths(objects: usize) {
         let member = |number: usize| {
             let is_own = |index: usize| number == if is_scattered { index % 12 } else { index / 100 };
             let logs = broker.logs.values().enumerate().filter(|(index, _)| is_own(*index));
-            Consumer::new(logs.map(|(_, log)| log), Order::Rotating).replay(&broker)
+            let (mut consumer, broker) = (Consumer::new(logs.map(|(_, log)| log), Order::Rotating), &broker);
+            async move { consumer.replay(broker).await }
         };
         let bytes: usize = join_all((0..members).map(member)).await.into_iter().sum();
         assert_eq!(bytes, members * 100 * objects * small.bytes.len());
@@ -221,19 +362,19 @@ async fn check_twelfths(objects: usize) {
         println!(
             "{members} members, scattered {is_scattered}: {factor:.2} times {bytes} bytes, {requests} GETs"
         );
-        assert!(factor <= 3.0);
+        assert!(factor <= 3.0 && requests <= gets_max);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn members_that_read_a_twelfth_of_unmerged_partitions_download_little_else() {
-    check_twelfths(10).await;
+    check_twelfths(10, 1100).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "a measurement with 110 MB"]
 async fn full_replays_of_twelfths() {
-    check_twelfths(30).await;
+    check_twelfths(30, 20_000).await;
 }
 
 #[tokio::test(start_paused = true)]
