@@ -14,7 +14,7 @@ use ottla_protocol::{
 use ottla_records::{BatchBuilder, NewRecord};
 use ottla_storage::{Clock, ManualClock, conditions::Severity};
 use ottla_sweep::sample_or_full;
-use ottla_testing_internal::{Setup, TestBroker, TestClient, scratch_dir};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually, scratch_dir};
 
 use crate::{
     delete_records::delete,
@@ -40,9 +40,11 @@ struct Site {
 
 impl Site {
     fn start(dir: &Path, clock: Arc<ManualClock>) -> Self {
+        // With the same seed, a restarted broker would give out the same topic ids again.
+        let seed = clock.monotonic().as_secs();
         let broker = TestBroker::in_directory_with(
             dir,
-            &Setup { settings: &SETTINGS, clock: clock.clone(), ..Setup::default() },
+            &Setup { settings: &SETTINGS, clock: clock.clone(), seed, ..Setup::default() },
         );
         broker.review_groups();
         Self { client: broker.client(), broker, clock }
@@ -207,6 +209,60 @@ fn a_consumer_in_a_loop_of_crashes_stays_stuck_until_it_gets_past_its_record() {
     }
 }
 
+fn delete_orders(site: &mut Site) {
+    let request =
+        DeleteTopicsRequest { topic_names: vec!["orders".into()], timeout_ms: 30_000, ..Default::default() };
+    assert_eq!(site.client.call(4, &request).responses[0].error_code, ErrorCode::NONE);
+}
+
+#[test]
+fn a_running_group_begins_a_topic_that_was_created_again_at_its_start_even_after_a_restart() {
+    let dir = scratch_dir();
+    let mut site = Site::new(dir.path());
+    create(&mut site.client, "orders", 1);
+    let member = site.join("billing");
+    delete_orders(&mut site);
+    site.wait(1);
+    let mut site = site.restart(dir.path());
+    let topic = create(&mut site.client, "orders", 1);
+    assert!(eventually(|| members::committed(&mut site.client, "billing", &topic, 0) == 0));
+    assert_eq!(site.client.call(4, &members::heartbeat_of(&member)).error_code, ErrorCode::UNKNOWN_MEMBER_ID);
+}
+
+#[test]
+fn an_old_position_in_a_new_topic_is_a_loss_unless_the_consumer_or_its_group_goes_back() {
+    for case in ["goes on", "goes back", "is a member"] {
+        let dir = scratch_dir();
+        let mut site = Site::new(dir.path());
+        let topic = create(&mut site.client, "orders", 1);
+        site.produce(&topic, 30);
+        site.fetch(&topic, 0);
+        if case == "is a member" {
+            site.join("billing");
+        }
+        delete_orders(&mut site);
+        let topic = create(&mut site.client, "orders", 1);
+        site.produce(&topic, 50);
+        assert_eq!(site.fetch(&topic, 30), ErrorCode::NONE);
+        if case == "is a member" {
+            assert!(eventually(|| members::committed(&mut site.client, "billing", &topic, 0) == 0));
+            site.join("billing");
+        }
+        site.wait(0);
+        if case == "goes back" {
+            site.fetch(&topic, 0);
+        }
+        site.wait(1);
+        site.wait(1);
+        let loss = "topic orders: topic orders was created again, and a running consumer has skipped 30 records at its start";
+        assert_eq!(
+            site.broker.cases("records-lost"),
+            Vec::from_iter((case == "goes on").then_some(loss)),
+            "{case}"
+        );
+    }
+}
+
 #[test]
 fn a_start_at_the_end_is_a_loss_unless_an_operator_has_chosen_it() {
     for is_reset in [false, true] {
@@ -254,9 +310,7 @@ fn records_wait_in_a_partition_without_a_commit_and_behind_an_open_transaction()
     let producer = Producer { name: "job", id: -1, epoch: -1 }.init(&mut site.client, 5, 900_000).unwrap();
     producer.send(&mut site.client, 12, &topic, 0, 0).unwrap();
     site.produce(&topic, 50);
-    let request =
-        DeleteTopicsRequest { topic_names: vec!["orders".into()], timeout_ms: 30_000, ..Default::default() };
-    assert_eq!(site.client.call(4, &request).responses[0].error_code, ErrorCode::NONE);
+    delete_orders(&mut site);
     site.wait(0);
     let deleted = site.broker.cases("topic-deleted");
     assert!(
