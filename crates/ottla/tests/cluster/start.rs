@@ -1,8 +1,12 @@
-//! The mistakes of a first start, and what `ottla cluster check` finds.
+//! The mistakes of a first start, and what `ottla cluster check`, `repair` and `ottla doctor` find.
 
 use std::process::Output;
 
-use ottla_testing_internal::servers::{PostgresServer, S3Server};
+use ottla_storage_cluster::{S3, S3Options, objects::Objects};
+use ottla_testing_internal::{
+    eventually,
+    servers::{PostgresServer, S3Server},
+};
 use rustix::process::Signal;
 
 use super::deployment::{Deployment, ottla};
@@ -92,4 +96,32 @@ fn a_broker_refuses_to_join_the_wrong_cluster() {
     let output = deployment.run_on_storage(&["cluster", "repair", "--yes"]);
     assert!(output.status.success(), "{output:?}");
     deployment.check_storage();
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_repair_lists_stranded_objects_and_frees_them_only_when_confirmed() {
+    let deployment = Deployment::start(1);
+    let repair = |flags: &[&str]| {
+        let output = deployment.run_on_storage(&[&["cluster", "repair", "--stranded"], flags].concat());
+        (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let nothing = (Some(0), "No object is stranded, so nothing was changed.\n".to_string());
+    // The command refuses a database until a broker has marked the bucket with it.
+    assert!(eventually(|| repair(&[]) == nothing), "{:?}", repair(&[]));
+
+    let (url, variables) = (deployment.bucket.clone(), deployment.s3.variables());
+    let bucket = S3::new(&S3Options { url, variables, ..S3Options::default() }).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let key = "o/7fffffffffffffff/000000000001";
+    let exists = || runtime.block_on(bucket.list("o/", None)).unwrap().iter().any(|it| it == key);
+    runtime.block_on(bucket.put(key, vec!["records".into()])).unwrap();
+    let listing = format!("{key}\nStranded objects: 1. ");
+    for (flags, code) in [(&[][..], 6), (&["--yes"], 0)] {
+        let (status, text) = repair(flags);
+        assert!(status == Some(code) && text.starts_with(&listing), "{status:?} {text}");
+        assert_eq!(text.contains("Freed the objects."), code == 0, "{text}");
+    }
+    assert_eq!(repair(&[]), nothing);
+    assert!(eventually(|| !exists()));
 }
