@@ -105,7 +105,9 @@ fn offsets_of_a_deleted_topic_do_not_count_in_a_new_one() {
         group.create(&group.name, 1);
         group.produce(0, 5);
         assert_eq!((next(&mut member).offset(), old.ack()), (0, Ack::Revoked));
-        block_on(member.close()).unwrap();
+        // Ottla removes the members that have read the deleted topic, and this one may not have joined again yet.
+        let closed = block_on(member.close()).map_err(|error| error.kind());
+        assert!(matches!(closed, Ok(()) | Err(ErrorKind::Fenced)), "{closed:?}");
         assert_eq!(group.committed(0), 0);
     });
 }

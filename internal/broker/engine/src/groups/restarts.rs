@@ -74,6 +74,10 @@ pub(super) async fn restart_readers(groups: &Groups) -> Result<(), GroupError> {
 }
 
 fn due(parts: &GroupParts) -> Vec<(Reader, Arc<Topic>)> {
+    // A change of the topics must copy them while a snapshot is held.
+    if parts.env.notebook.pages().readers.is_empty() {
+        return Vec::new();
+    }
     let (topics, now) = (parts.catalog.topics(), parts.env.clock.wall().0);
     let with_new_topic = |reader: &Reader| {
         let topic = topics.named(&reader.topic).filter(|it| it.id.0 != reader.topic_id)?;
