@@ -264,7 +264,25 @@ async fn a_transaction_that_is_open_at_an_unknown_end_is_aborted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repair_says_if_the_lost_offsets_are_too_few_for_the_markers() {
-    let mut history = History::in_segments(&[&[Write(1), Write(2)], &[Abort(1)], &[Commit(2)]]).await;
+    let groups: &[&[Act]] = &[&[Write(1), Write(2)], &[Abort(1)], &[Commit(2), Write(1), Commit(1)]];
+    let mut history = History::in_segments(groups).await;
     history.lose_objects(&[2]);
     assert_eq!(history.repair().await[1..], [Loss::Outcomes]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_lost_marker_belongs_to_the_transaction_that_has_no_other_end() {
+    let mut history = History::in_segments(&[&[Write(1), Write(2)], &[Abort(2)], &[Commit(1)]]).await;
+    history.lose_objects(&[2]);
+    assert_eq!(history.repair().await, assumed(1, 2));
+    assert_eq!(history.committed().await, [1]);
+
+    // The first transaction is still open during the repair.
+    let mut history = History::in_uploads().await;
+    history.act(&[Write(1), Write(2), Write(3), Abort(3), Commit(2)]).await;
+    history.stop().await;
+    history.lose_row(4);
+    assert_eq!(history.repair().await, assumed(1, 3));
+    history.act(&[Commit(1)]).await;
+    assert_eq!(history.committed().await, [1, 2]);
 }

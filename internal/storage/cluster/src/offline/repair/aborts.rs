@@ -9,20 +9,15 @@
 
 use std::{mem, ops::Range};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerId, ProducerInstance};
 use ottla_storage::{Aborted, OpenTransaction};
 
-use super::{
-    RepairError,
-    loss::SKIPPED_OFFSETS,
-    salvage::{self, Piece},
-};
+use super::{RepairError, loss::SKIPPED_OFFSETS, remains::Remains, salvage::Piece};
 use crate::{
     format::{LogState, Note},
     meta::{SegmentQuery, SegmentRow},
     offline::check::{Checker, DamagedLog, Fault},
-    runs::Placed,
 };
 
 /// How many segments one query returns.
@@ -38,7 +33,7 @@ pub(super) struct Rebuilt {
     pub(super) aborted: Vec<Aborted>,
     /// Those of them that count as aborted because their outcomes are lost.
     pub(super) assumed: Vec<OpenTransaction>,
-    /// Whether the lost offsets are too few for the markers of all such transactions.
+    /// Whether more transactions may have ended in the lost offsets than markers fit there.
     pub(super) is_incomplete: bool,
 }
 
@@ -66,32 +61,19 @@ pub(super) async fn rebuild(checker: &Checker<'_>, log: &DamagedLog) -> Result<R
     }
     let mut walk = Walk::new(checker, log, &segments, first.start..last.end).await?;
 
-    let merged_end = segments.last().map_or(Offset::ZERO, |it| it.end);
-    // A segment that compaction wrote has no aborted records.
-    let uncleaned = segments.iter().filter(|it| it.clean_end.is_none());
-    let mut places = Vec::from_iter(uncleaned.map(|it| (it.base..it.end, Place::Segment(it))));
-    let runs = log.runs.iter().filter(|it| it.run.next > merged_end);
-    places.extend(runs.map(|it| (it.run.base..it.run.next, Place::Run(it))));
-    let gaps = blind.iter().filter(|it| !segments.iter().any(|row| row.base == it.start));
-    places.extend(gaps.map(|it| (it.clone(), Place::Gap)));
-    places.retain(|(offsets, _)| offsets.end > walk.from && offsets.start < last.end);
-    places.lean_sort_by_key(|(offsets, _)| offsets.start);
+    let remains = Remains::new(checker, log, &segments, &blind);
 
-    for (offsets, place) in places {
-        let mut list = blind.contains(&offsets).then(Rebuilt::default);
-        let pieces = match place {
-            Place::Segment(row) => salvage::of_segment(checker, row).await?,
-            Place::Run(placed) => pieces_of(checker, log, placed).await?,
-            Place::Gap => vec![Piece::Lost(offsets.clone())],
-        };
+    for (offsets, place) in remains.within(walk.from..last.end) {
+        let mut list = blind.contains(offsets).then(Rebuilt::default);
+        let pieces = remains.pieces(offsets, place).await?;
         for piece in pieces {
             match (piece, &mut list) {
                 (Piece::Kept(batch), list) => {
                     walk.follow(batch.header(), Outcome::of(batch.header(), batch.bytes()), list.as_mut());
                 }
                 (Piece::Lost(lost), Some(list)) => {
-                    walk.close_by_state(checker, &lost).await?;
-                    walk.assume_aborts(&lost, list);
+                    walk.close_by_state(&remains, &lost).await?;
+                    walk.assume_aborts(&remains, &lost, list).await?;
                 }
                 (Piece::Lost(lost), None) => {
                     for note in notes_of(log).filter(|it| lost.contains(&it.header.base_offset)) {
@@ -104,12 +86,6 @@ pub(super) async fn rebuild(checker: &Checker<'_>, log: &DamagedLog) -> Result<R
         lists.extend(list.map(|list| ((log.row.id, offsets.start), list)));
     }
     Ok(lists)
-}
-
-enum Place<'a> {
-    Segment(&'a SegmentRow),
-    Run(&'a Placed),
-    Gap,
 }
 
 /// Follows the transactions of a log over its remaining batches.
@@ -195,7 +171,7 @@ impl<'a> Walk<'a> {
     /// Forgets the parts whose markers the author of the state has seen before the end of these unmerged offsets.
     async fn close_by_state(
         &mut self,
-        checker: &Checker<'_>,
+        remains: &Remains<'_>,
         lost: &Range<Offset>,
     ) -> Result<(), RepairError> {
         let (Some(state), end) = (&self.state, self.log.row.state_end) else { return Ok(()) };
@@ -208,7 +184,7 @@ impl<'a> Walk<'a> {
         {
             return Ok(());
         }
-        if let Some(later) = producers_with_markers(checker, self.log, lost.end..end).await? {
+        if let (later, true) = remains.producers_with_markers(lost.end..end).await? {
             for (_, parts) in self.open.iter_mut().filter(|(producer, _)| !later.contains(producer)) {
                 parts.retain(|it| !is_closed(it));
             }
@@ -217,7 +193,12 @@ impl<'a> Walk<'a> {
     }
 
     /// Gives a marker to each producer whose transaction may have been aborted in these blind offsets.
-    fn assume_aborts(&mut self, lost: &Range<Offset>, list: &mut Rebuilt) {
+    async fn assume_aborts(
+        &mut self,
+        remains: &Remains<'_>,
+        lost: &Range<Offset>,
+        list: &mut Rebuilt,
+    ) -> Result<(), RepairError> {
         let mut doubtful = Vec::new();
         for (producer, mut parts) in mem::take(&mut self.open) {
             parts.retain(|it| !self.has_known_end(it, lost));
@@ -227,23 +208,33 @@ impl<'a> Walk<'a> {
                 None => doubtful.extend(parts.first().copied()),
             }
         }
-        // A marker must precede its producer's next aborted transaction, or it would end that one too.
-        doubtful.lean_sort_by_key(|part| {
-            let later = self.extents().filter(|it| it.0 == part.producer.id && it.1 >= lost.start);
-            later.map(|it| it.1).min().unwrap_or(Offset(i64::MAX))
-        });
         let is_free = |at: &Offset| self.aborted.iter().all(|it| it.last != *at);
-        let mut free = (lost.start.0..lost.end.0).map(Offset).filter(is_free);
-        for part in doubtful {
-            match free.next() {
-                Some(at) => {
-                    list.aborted.push(entry(&part, at));
-                    list.assumed.push(part);
-                }
-                None => list.is_incomplete = true,
-            }
+        let free =
+            Vec::from_iter((lost.start.0..lost.end.0).map(Offset).filter(is_free).take(doubtful.len()));
+        if free.len() < doubtful.len() {
+            // Some have gone on. The markers go first to those that cannot have.
+            let (mut continued, is_whole) = remains.producers_with_markers(lost.end..self.log.end).await?;
+            continued.extend(remains.unfinished(&doubtful).await?);
+            let may_go_on = |part: &OpenTransaction| {
+                continued.contains(&part.producer.id) && self.next_first(part, lost) >= lost.end
+            };
+            doubtful.lean_sort_by_key(may_go_on);
+            list.is_incomplete |=
+                !is_whole || doubtful.iter().filter(|it| !may_go_on(it)).count() != free.len();
+            self.open.extend(doubtful.drain(free.len()..).map(|it| (it.producer.id, vec![it])));
         }
+        // A marker must precede its producer's next aborted transaction, or it would end that one too.
+        doubtful.lean_sort_by_key(|part| self.next_first(part, lost));
+        list.aborted.extend(doubtful.iter().zip(free).map(|(part, at)| entry(part, at)));
+        list.assumed.extend(doubtful);
         self.lost_end = lost.end;
+        Ok(())
+    }
+
+    /// The first offset of its producer's next transaction that is known to be aborted or open.
+    fn next_first(&self, part: &OpenTransaction, lost: &Range<Offset>) -> Offset {
+        let later = self.extents().filter(|it| it.0 == part.producer.id && it.1 >= lost.start);
+        later.map(|it| it.1).min().unwrap_or(Offset(i64::MAX))
     }
 
     /// Whether the part has ended before these blind offsets, or in them with a known outcome.
@@ -281,36 +272,6 @@ fn includes(producer: ProducerId, first: Offset, part: &OpenTransaction) -> bool
 
 fn entry(part: &OpenTransaction, marker: Offset) -> Aborted {
     Aborted { producer_id: part.producer.id, first: part.first, last: marker, last_stable: Offset::ZERO }
-}
-
-/// The producers that have markers in these unmerged offsets. `None` if some of the offsets are lost.
-async fn producers_with_markers(
-    checker: &Checker<'_>,
-    log: &DamagedLog,
-    offsets: Range<Offset>,
-) -> Result<Option<SortedSet<ProducerId>>, RepairError> {
-    let (mut producers, mut next) = (SortedSet::new(), offsets.start);
-    for placed in log.runs.iter().filter(|it| it.run.next > offsets.start && it.run.base < offsets.end) {
-        if placed.run.base > next {
-            return Ok(None);
-        }
-        for piece in pieces_of(checker, log, placed).await? {
-            let Piece::Kept(batch) = piece else { return Ok(None) };
-            let header = batch.header();
-            let is_marker = header.is_control() && offsets.contains(&header.base_offset);
-            producers.extend(is_marker.then_some(header.producer_id));
-        }
-        next = placed.run.next;
-    }
-    Ok((next >= offsets.end).then_some(producers))
-}
-
-async fn pieces_of(checker: &Checker<'_>, log: &DamagedLog, run: &Placed) -> Result<Vec<Piece>, RepairError> {
-    if log.faults.iter().any(|(fault, _)| matches!(fault, Fault::Run(it, _) if it == run)) {
-        return salvage::of_run(checker, run.object, run.is_inline, run.run).await;
-    }
-    // A running broker may have merged it since the check.
-    salvage::of_present_run(checker, run.object, run.is_inline, run.run).await?.ok_or(RepairError::Changed)
 }
 
 /// The notes of the damaged runs.

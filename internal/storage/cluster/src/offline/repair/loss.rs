@@ -22,7 +22,7 @@ pub enum Loss {
     Records { offsets: Range<Offset>, why: Arc<str> },
     /// The records from this offset on, if there were any.
     End { from: Offset, why: Arc<str> },
-    /// The outcomes of more transactions than the lost offsets have space for markers.
+    /// More transactions may have ended in lost offsets than markers fit there.
     Outcomes,
     /// Transactions whose outcomes are lost count as aborted. The first one begins at this offset.
     AssumedAborts { count: usize, from: Offset },
@@ -88,7 +88,7 @@ impl fmt::Display for Loss {
                 from.plus(SKIPPED_OFFSETS)
             ),
             Self::Outcomes => f.write_str(
-                "has more open transactions than lost offsets for their markers, so the aborted records of the others may become visible",
+                "cannot tell which of its transactions ended in the lost offsets, so aborted records may become visible, or a transaction may stay open",
             ),
             Self::AssumedAborts { count, from } => write!(
                 f,

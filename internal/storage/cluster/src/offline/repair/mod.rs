@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `loss` | describes what a repair gives up |
 //! | `salvage` | finds the intact batches beside the damage |
+//! | `remains` | reads the remaining batches of a log, for `aborts` |
 //! | `aborts` | rebuilds the aborted transactions of unreadable segments and lost rows |
 //! | `replace` | writes the objects and rows that replace the damaged ones |
 //!
@@ -13,6 +14,7 @@
 
 mod aborts;
 mod loss;
+mod remains;
 mod replace;
 mod salvage;
 
