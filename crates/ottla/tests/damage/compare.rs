@@ -187,7 +187,7 @@ impl LogComparison<'_> {
 
     /// A producer's last batch decides which sequence may follow.
     fn producers(&self) -> Verdict {
-        let Self { name, intact, now, report } = *self;
+        let Self { intact, now, report, .. } = *self;
         if report.0.is_empty() {
             require!(
                 now.producers == intact.producers,
@@ -202,10 +202,12 @@ impl LogComparison<'_> {
                 Some(after) => {
                     after.producer_epoch > before.producer_epoch
                         || after.batches.last() == before.batches.last()
+                        // A repair has noted that it may have written lost batches.
+                        || after.batches.first().is_some_and(|it| it.first_sequence.0 < 0)
                 }
                 None => {
-                    report.forgets_producers(name)
-                        || now.batches.iter().all(|it| it.header.producer_id != before.producer_id)
+                    let mut served = now.batches.iter().filter(|it| !it.header.is_control());
+                    served.all(|it| it.header.producer_id != before.producer_id)
                 }
             };
             require!(is_right, "a producer was {before:?}, and is {after:?}");

@@ -44,11 +44,6 @@ impl Report {
         self.0.contains("that clients deleted may be readable again")
     }
 
-    pub fn forgets_producers(&self, partition: &str) -> bool {
-        self.0.contains("The checkpoint is damaged")
-            || self.about(partition).any(|line| line.contains("forgotten"))
-    }
-
     pub fn doubts_outcome(&self, partition: &str, producer: ProducerId) -> bool {
         self.about(partition).any(|line| line.contains(&format!("transaction of producer {producer} ")))
     }

@@ -78,7 +78,10 @@ impl ServedLog {
                 offset = next.unwrap_or_else(|| {
                     panic!("a consumer of log {} waits for ever at offset {offset}", log.id())
                 });
-                batches.extend(read.into_iter().filter(|batch| batch.header.record_count != 0));
+                // A repair covers lost offsets with empty batches, and the last one with a marker of no producer.
+                let is_filler =
+                    |it: &BatchHeader| it.record_count == 0 || (it.is_control() && !it.has_producer_id());
+                batches.extend(read.into_iter().filter(|batch| !is_filler(&batch.header)));
             } else {
                 unreadable.push(offset);
                 offset = offset.plus(1);

@@ -92,7 +92,7 @@ pub use offsets::{
 pub use peers::{PEER_BYTES_MAX, PeerCall, PeerError, PeerService};
 pub use producers::{
     PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,
-    Refusals, Sender, Sequenced, UndoProducer, follows,
+    Refusals, Sender, Sequenced, UndoProducer, follows, note_lost_batches,
 };
 pub use queues::{
     Destination, PENDING_RECORDS_MAX, PendingRecord, QueueChange, QueueStore, Route, RouteRow, RouteSummary,

@@ -3,10 +3,10 @@
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use ottla_conformance::topic;
-use ottla_records::BatchHeader;
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, PartitionIndex};
 use ottla_storage::{
-    Clock, Disk, ManualClock, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock,
-    conditions::Conditions,
+    Clock, Disk, ManualClock, OffsetKey, OffsetRow, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage,
+    SystemClock, conditions::Conditions,
 };
 use ottla_storage_files::watermark::{WAL_MARK, Watermark};
 use ottla_storage_local::{Environment, KnownLogs, LocalStorage, Options, RealDisk};
@@ -129,6 +129,51 @@ async fn a_gap_in_unsynced_records_shows_for_a_day() {
     assert_eq!(codes(&conditions), "storage-lost-unsynced-records");
     clock.advance(25 * HOUR);
     assert_eq!(codes(&conditions), "");
+}
+
+#[tokio::test]
+async fn a_power_cut_moves_groups_back_to_the_end_of_unsynced_records() {
+    let (dir, cut) = (tempdir().unwrap(), tempdir().unwrap());
+    let options = Options { is_buffered: true, ..fixture::options() };
+    let (storage, ..) = open(RealDisk::new(false), dir.path(), &options);
+    let row = storage.topics().create(topic(1, 1)).await.unwrap();
+    let (mut writer, log) = (Writer::new(&storage), storage.open_log(FIRST, settings()));
+    for number in 0..4 {
+        writer.write(&log, plain(number)).await;
+    }
+    fixture::add_member(&storage).await;
+    let key = OffsetKey { topic: row.id, partition: PartitionIndex(0) };
+    let groups = [("workers", 4), ("slow", 1), ("beyond", 9)];
+    for (group, offset) in groups {
+        let committed = OffsetRow {
+            key,
+            topic_name: row.name.as_str().into(),
+            offset: Offset(offset),
+            leader_epoch: LeaderEpoch(0),
+            metadata: String::new(),
+            committed_at: SystemClock::new().wall(),
+            expires_at: None,
+        };
+        storage.groups().commit_offsets(group, vec![committed]).await.unwrap();
+    }
+    fixture::copy_running(dir.path(), cut.path());
+    storage.close().await.unwrap();
+    let mut bytes = fs::read(wal_file(cut.path())).unwrap();
+    bytes[3 * RECORD..].fill(0);
+    fs::write(wal_file(cut.path()), bytes).unwrap();
+    Watermark::store(&RealDisk::new(false), &cut.path().join(WAL_MARK), 0).unwrap();
+
+    for (dir, expected) in [(dir, ([4, 1, 9], 1, "")), (cut, ([2, 1, 2], 0, "storage-lost-unsynced-records"))]
+    {
+        let (storage, conditions, _) = open(RealDisk::new(false), dir.path(), &fixture::options());
+        let mut offsets = [0; 3];
+        for (offset, (group, _)) in offsets.iter_mut().zip(groups) {
+            *offset = storage.groups().read_offsets(group, vec![key]).await.unwrap()[0].offset.0;
+        }
+        let members = storage.groups().load_group("workers").await.unwrap().unwrap().members.len();
+        storage.close().await.unwrap();
+        assert_eq!((offsets, members, codes(&conditions).as_str()), expected);
+    }
 }
 
 #[tokio::test]

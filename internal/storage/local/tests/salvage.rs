@@ -10,10 +10,16 @@ use ottla_storage::{
     Access, AclRow, Disk, FileKind, NewTopic, ORDER_TOPIC, ORDER_VIEW, OffsetKey, OffsetRow, SchemaChange,
     SchemaKey, SecurityChange, SecurityRows, Storage, TopicRow, TopicState, UserRow,
 };
-use ottla_storage_files::repair_swap;
-use ottla_storage_local::{LocalStorage, StateError};
+use ottla_storage_files::{
+    repair_swap,
+    watermark::{STATE_MARK, Watermark},
+};
+use ottla_storage_local::{LocalStorage, RealDisk, StateError};
 use ottla_storage_state::{FoundLogs, GroupPart, ReadOnlyStateDb, Salvage, edit};
-use ottla_storage_tools::{inspect, repair::Repair};
+use ottla_storage_tools::{
+    inspect,
+    repair::{Repair, SKIPPED_OFFSETS},
+};
 use ottla_testing_internal::{NOTHING, PowerCut, SimDisk, scratch_dir};
 use tempfile::TempDir;
 
@@ -262,6 +268,22 @@ async fn logs_without_a_name_get_one() {
     store.close().await.unwrap();
 }
 
+/// The partition gets a new log, and its group must not skip the first records there.
+#[tokio::test]
+async fn a_partition_without_its_log_begins_after_the_committed_offsets() {
+    let (dir, _) = stopped(false).await;
+    edit(&dir.path().join("state.db"), "DELETE FROM partitions WHERE log_id = 1").unwrap();
+    fs::remove_file(dir.path().join("topics.list")).unwrap();
+    Watermark::store(&RealDisk::new(false), &dir.path().join(STATE_MARK), 1 << 20).unwrap();
+    let (report, after) = repair(dir.path());
+    let log = after.topics.iter().find(|topic| topic.name == "orders").unwrap().logs[0];
+    assert!(log != LogId(1) && report.contains("recovered-1"), "{report}");
+    let store = open(dir.path());
+    let offset = Writer::new(&store).write(&store.open_log(log, settings()), plain(0)).await;
+    assert_eq!(offset.0, (1 << (GROUPS - 1)) - 2 + SKIPPED_OFFSETS, "{report}");
+    store.close().await.unwrap();
+}
+
 /// The watermark is put back too, so only the list shows the loss.
 #[tokio::test]
 async fn an_outdated_database_grants_nothing_and_follows_the_list() {
@@ -397,7 +419,7 @@ async fn an_outdated_list_does_not_hide_lost_acls() {
     assert!(repair(dir.path()).1.denies_all());
 }
 
-/// A start does not read all pages of a large database.
+/// A large database starts with a damaged page.
 #[tokio::test]
 async fn the_list_takes_additions_beside_a_bad_page() {
     let (dir, _) = stopped(false).await;

@@ -121,3 +121,24 @@ async fn an_older_checkpoint_file_is_refused() {
     let refusal = try_open(dir.path()).unwrap_err().to_string();
     assert!(refusal.contains("0000000002.checkpoint at byte 0: it is missing"), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_start_notices_the_damaged_last_write_that_it_drops() {
+    let dir = quiet_directory(true).await;
+    fs::remove_file(dir.path().join(WAL_MARK)).unwrap();
+    let (disk, whole) = (RealDisk::new(false), fs::read(wal_file(dir.path())).unwrap());
+    let checkpoint = ottla_storage_files::checkpoint::Checkpoint::default();
+    // The magic, the CRC, the file's sequence, the record's number, and a batch.
+    for at in [None, Some(0), Some(8), Some(16), Some(24), Some(500)] {
+        let mut bytes = whole.clone();
+        at.into_iter().for_each(|at| bytes[10 * RECORD + at] ^= 1);
+        fs::write(wal_file(dir.path()), bytes).unwrap();
+        let scan = ottla_storage_files::wal::scan(&disk, &dir.path().join("wal"), 0, &checkpoint, |_| Ok(()))
+            .unwrap();
+        assert_eq!(
+            (scan.next_lsn, scan.has_torn_end),
+            if at.is_some() { (10, true) } else { (11, false) },
+            "{at:?}"
+        );
+    }
+}

@@ -83,6 +83,15 @@ impl KeyMap {
         })
     }
 
+    /// Like [`add`](Self::add), but leaves out a batch with an unreadable record. Such a batch must not replace readable values.
+    pub fn add_readable(
+        &mut self,
+        batch: &RecordBatch,
+        filter: &mut RecordFilter,
+    ) -> Result<(), UnreadableBatch> {
+        if filter.for_each(batch, &mut |_| {}).is_ok() { self.add(batch, filter) } else { Ok(()) }
+    }
+
     /// Adds the next record. It counts after [`flush`](Self::flush).
     fn insert(&mut self, key: &[u8], offset: Offset) {
         let number = u32::try_from(offset.0 - self.first.get_or_insert(offset).0 + 1).ok();

@@ -55,10 +55,24 @@ impl CompactionRules {
 
     /// Compacts a batch that is not aborted. Returns `None` if no record stays.
     pub fn apply(&mut self, batch: &RecordBatch) -> Result<Option<KeptBatch>, UnreadableBatch> {
+        // A mirrored batch can bring a horizon, although the earlier values of its keys are still here.
+        self.compact(batch, batch.header().next_offset() <= self.keys.end())
+    }
+
+    /// Like [`apply`](Self::apply), for a log with unreadable records. An unreadable batch stays as it is. All tombstones and
+    /// markers stay too, because they may belong to its records.
+    pub fn remove_replaced(&mut self, batch: &RecordBatch) -> Option<KeptBatch> {
+        self.compact(batch, false).unwrap_or_else(|_| Some(KeptBatch { batch: batch.clone(), horizon: None }))
+    }
+
+    /// `is_mapped` tells that the round removes all earlier values of the batch's keys.
+    fn compact(
+        &mut self,
+        batch: &RecordBatch,
+        is_mapped: bool,
+    ) -> Result<Option<KeptBatch>, UnreadableBatch> {
         let header = batch.header();
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
-        // A mirrored batch can bring a horizon, although the earlier values of its keys are still here.
-        let is_mapped = header.next_offset() <= self.keys.end();
         let is_expired = is_mapped && horizon.is_some_and(|horizon| horizon <= self.now.earliest);
         self.kept.clear();
         let retention = if header.is_control() {

@@ -61,8 +61,17 @@ pub struct ProducerEntry {
     pub producer_epoch: ProducerEpoch,
     /// When it last wrote, by the broker's clock.
     pub last_timestamp: TimestampMs,
-    /// Its last batches, the oldest first. At most [`REMEMBERED_BATCHES`] are used.
+    /// Its last batches, the oldest first. At most [`REMEMBERED_BATCHES`] are used. [`note_lost_batches`] puts a placeholder
+    /// before them.
     pub batches: Vec<ProducerBatch>,
+}
+
+/// Notes that the producer may have written later batches, which are lost. A retry of a remembered batch is still a duplicate,
+/// but the producer's next new batch may have any sequence number.
+pub fn note_lost_batches(entry: &mut ProducerEntry) {
+    if entry.batches.first() != Some(&NO_BATCH) {
+        entry.batches.insert(0, NO_BATCH);
+    }
 }
 
 /// How a batch of an idempotent producer relates to the log.
@@ -112,6 +121,8 @@ struct Producer {
     /// The first `count` entries are used, the oldest first.
     batches: [ProducerBatch; REMEMBERED_BATCHES],
     count: usize,
+    /// See [`note_lost_batches`].
+    may_lack_batches: bool,
 }
 
 const NO_BATCH: ProducerBatch = ProducerBatch {
@@ -158,7 +169,9 @@ impl Producers {
             let mut producer = Producer::new(entry.producer_epoch);
             producer.last_timestamp = entry.last_timestamp;
             producer.written = self.next_write;
-            entry.batches.into_iter().for_each(|batch| producer.remember(batch));
+            producer.may_lack_batches = entry.batches.first() == Some(&NO_BATCH);
+            let batches = entry.batches.into_iter().skip(producer.may_lack_batches.into());
+            batches.for_each(|batch| producer.remember(batch));
             let key = (log, entry.producer_id);
             if let Some(same) = self.known.insert(key, Box::new(producer)) {
                 self.by_last_write.remove(&same.written);
@@ -180,7 +193,8 @@ impl Producers {
                 producer_id: *id,
                 producer_epoch: producer.epoch,
                 last_timestamp: producer.last_timestamp,
-                batches: producer.batches().to_vec(),
+                batches: [producer.may_lack_batches.then_some(NO_BATCH).as_slice(), producer.batches()]
+                    .concat(),
             })
             .collect()
     }
@@ -239,7 +253,7 @@ impl Producers {
             });
         }
         if header.producer_epoch > producer.epoch || producer.count == 0 {
-            let begins = header.base_sequence == Sequence(0);
+            let begins = header.base_sequence == Sequence(0) || producer.may_lack_batches;
             return if begins { Ok(Sequenced::New) } else { Err(out_of_order(Sequence(0))) };
         }
         let same = |batch: &&ProducerBatch| {
@@ -250,6 +264,7 @@ impl Producers {
             return Ok(Sequenced::Duplicate { base_offset, append_time });
         }
         match producer.batches().last() {
+            _ if producer.may_lack_batches => Ok(evicted().unwrap_or(Sequenced::New)),
             Some(last) if last.last_sequence.plus(1) != header.base_sequence => {
                 evicted().ok_or_else(|| out_of_order(last.last_sequence.plus(1)))
             }
@@ -283,6 +298,7 @@ impl Producers {
         }
         producer.last_timestamp = now;
         producer.written = written;
+        producer.may_lack_batches = false;
         producer.remember(ProducerBatch {
             first_sequence: header.base_sequence,
             last_sequence: header.last_sequence(),
@@ -395,6 +411,7 @@ impl Producer {
             written: 0,
             batches: [NO_BATCH; REMEMBERED_BATCHES],
             count: 0,
+            may_lack_batches: false,
         }
     }
 

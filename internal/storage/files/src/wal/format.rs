@@ -245,6 +245,14 @@ impl RecordHeader {
         (len.is_multiple_of(BLOCK) && len <= MAX_RECORD_LEN && directory <= len).then_some(header)
     }
 
+    /// Whether the block has a trace of this record. Two of its three names are enough, because one may be damaged.
+    pub(crate) fn has_begun(block: &[u8], file_sequence: u64, lsn: u64) -> bool {
+        let Some(fixed) = block.get(..RECORD_FIXED) else { return false };
+        let matches =
+            [fixed[..8] == RECORD_MAGIC, u64_at(fixed, 16) == file_sequence, u64_at(fixed, 24) == lsn];
+        matches.into_iter().filter(|it| *it).count() >= 2
+    }
+
     /// Decodes the directory from [`padded_len`](Self::padded_len) bytes. `None` if the CRC does not match or
     /// an entry is invalid.
     pub(crate) fn directory(&self, salt: u64, bytes: &[u8]) -> Option<Vec<Entry>> {

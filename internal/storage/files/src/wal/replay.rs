@@ -89,6 +89,8 @@ pub struct Scan {
     pub last_record: Range<u64>,
     /// Whether a power cut has lost an unsynced record, but not all later ones.
     pub has_gap: bool,
+    /// Whether the remains of another record follow the last one after a crash. They may also be those of a damaged record.
+    pub has_torn_end: bool,
     /// The highest number of a sealed or kept file.
     pub last_outside_ring: u64,
 }
@@ -131,8 +133,10 @@ pub fn scan(
             return Err(damaged(dir, file.number, 0, what));
         }
         let may_have_gaps = file.header.is_buffered && !checkpoint.clean && index + 1 == scan.live.len();
-        (scan.next_lsn, scan.last_record, scan.has_gap) =
+        let rest;
+        (scan.next_lsn, scan.last_record, rest) =
             scan_file(dir, file, scan.next_lsn, may_have_gaps.then_some(durable_end), &mut replayed)?;
+        (scan.has_gap, scan.has_torn_end) = (rest == Rest::Gap, rest == Rest::Torn && !checkpoint.clean);
     }
     if scan.next_lsn < durable_end {
         let what = format!(
@@ -239,15 +243,24 @@ fn check_sequences(dir: &Path, replay_from: u64, scan: &Scan) -> Result<(), WalE
     Ok(())
 }
 
-/// Reads the records of a file. Returns the number of the next record, the range of the last one, and whether a gap
-/// follows it. A power cut may have lost any record from the number `gaps_from` on.
+/// The content of a file after its last complete record.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Rest {
+    Unused,
+    Torn,
+    /// A record is missing, and a later one is intact.
+    Gap,
+}
+
+/// Reads the records of a file. Returns the number of the next record, the range of the last one, and the content
+/// after it. A power cut may have lost any record from the number `gaps_from` on.
 fn scan_file(
     dir: &Path,
     file: &Arc<WalFile>,
     mut lsn: u64,
     gaps_from: Option<u64>,
     replayed: &mut impl FnMut(Replayed<'_>) -> Result<(), WalError>,
-) -> Result<(u64, Range<u64>, bool), WalError> {
+) -> Result<(u64, Range<u64>, Rest), WalError> {
     if file.header.file_len > LONGEST_FILE {
         let what = format!("it has {} bytes, more than a WAL file can have", file.header.file_len);
         return Err(damaged(dir, file.number, 0, what));
@@ -271,12 +284,13 @@ fn scan_file(
     }
     if let Some(later) = find_later(&bytes, at, &file.header, lsn) {
         if gaps_from.is_some_and(|from| lsn >= from) {
-            return Ok((lsn, last, true));
+            return Ok((lsn, last, Rest::Gap));
         }
         let what = format!("record {lsn} is damaged, but a later one at byte {later} is intact");
         return Err(damaged(dir, file.number, at as u64, what));
     }
-    Ok((lsn, last, false))
+    let is_torn = RecordHeader::has_begun(&bytes[at.min(bytes.len())..], file.header.sequence, lsn);
+    Ok((lsn, last, if is_torn { Rest::Torn } else { Rest::Unused }))
 }
 
 /// The longest possible file in bytes: one that holds a single record of the maximum length.

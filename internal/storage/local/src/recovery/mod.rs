@@ -70,6 +70,8 @@ pub(crate) struct Recovered {
     pub(crate) replayed: u64,
     /// Logs that exist on the disk but not in the state database. They stay unchanged.
     pub(crate) unknown: HashSet<LogId>,
+    /// Whether the previous run has crashed with `durability=os`. The logs may then lack acknowledged records.
+    pub(crate) may_lack_unsynced: bool,
     /// How many segments the disk failed to write before this start.
     unwritten_files: usize,
 }
@@ -131,6 +133,17 @@ fn recover_from(
     if !first_incarnation {
         make_found_durable(files, &wal_dir, &checkpoints, &wal)?;
     }
+    if let Some(last) = wal.live.last().filter(|_| wal.has_torn_end) {
+        let (file, at) = (path(&wal_dir, last.number), wal.last_record.end.max(BLOCK as u64));
+        // No condition: a crash during a write causes this, and that write was not acknowledged.
+        tracing::warn!(
+            file = %file.display(),
+            at,
+            "dropped the last write of records, because it is incomplete or damaged; a crash can cause this"
+        );
+    }
+    let was_buffered = wal.live.last().map_or(options.is_buffered, |last| last.header.is_buffered);
+    let may_lack_unsynced = was_buffered && !first_incarnation && !checkpoint.clean;
     let unwritten_files =
         if checkpoints.is_new() || checkpoint.clean { 0 } else { clear_write_errors(files, &logs) };
     // Even a directory that was shut down cleanly may be a copy, whose original has gone on.
@@ -158,7 +171,17 @@ fn recover_from(
         disk.remove_file(path).map_err(RecoveryError::io(path))?;
     }
     files.sealed.set_list(&checkpoint.sealed);
-    Ok(Recovered { logs: recovered, producers, checkpoints, wal, epoch, replayed, unknown, unwritten_files })
+    Ok(Recovered {
+        logs: recovered,
+        producers,
+        checkpoints,
+        wal,
+        epoch,
+        replayed,
+        unknown,
+        may_lack_unsynced,
+        unwritten_files,
+    })
 }
 
 /// Finds the logs that exist on the disk but not in the state database. Fails if a new topic would get the id

@@ -6,6 +6,7 @@
 mod attached;
 pub mod capture;
 mod parent_dirs;
+mod rewind;
 mod start;
 mod storage;
 mod topic_listing;
@@ -87,6 +88,8 @@ pub struct LogStore {
     /// How long idle producers are remembered.
     producer_max_age_ms: Arc<AtomicI64>,
     replayed: u64,
+    /// Whether the previous run has crashed with `durability=os`.
+    may_lack_unsynced: bool,
     /// The WAL thread and the cleaner count here.
     metrics: Arc<Mutex<StorageMetrics>>,
 }

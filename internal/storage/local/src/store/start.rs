@@ -198,6 +198,7 @@ impl Start<'_> {
             unknown: Arc::new(take(&mut recovered.unknown)),
             epoch: LeaderEpoch(recovered.epoch),
             replayed: recovered.replayed,
+            may_lack_unsynced: recovered.may_lack_unsynced,
             max_batch: options.max_batch,
             disk_percent: options.retention_disk_percent,
             producer_max_age_ms: Arc::new(millis(options.producer_expiration).into()),

@@ -42,7 +42,7 @@ use tokio::sync::oneshot;
 
 use super::{
     Environment, LogStore, attached::AttachedBackup, capture::Capture, parent_dirs::sync_parents_during,
-    start::OuterParts, topic_listing::ListingStores,
+    rewind::rewind_groups, start::OuterParts, topic_listing::ListingStores,
 };
 use crate::{
     bucket::{RemoteFiles, RemoteOptions},
@@ -228,6 +228,7 @@ impl LocalStorage {
         let logs = Arc::new(LogStore::open_with(parts, environment, dir, &known, &options, gone)?);
         space.started().map_err(no_reserve)?;
         logs.use_reserve(space.clone());
+        rewind_groups(&logs, &state);
         // Recovery has accepted the database, so the list may follow it now.
         let listing = ListingStores::start(
             state.clone(),

@@ -70,6 +70,32 @@ async fn the_last_value_of_each_key_stays() {
     }
 }
 
+#[tokio::test]
+async fn the_cleaner_passes_a_batch_that_it_cannot_open_and_catches_up_when_that_is_deleted() {
+    let (_, mut it, mut model) = written(10, 0).await;
+    let start = it.log.bounds().high_watermark;
+    // Its CRC is right, but its records are not what its codec writes.
+    let mut bytes = harness::batch("value", 1).to_vec();
+    bytes[22] |= 1;
+    let crc = crc32c::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    it.store.append(&it.log, bytes.clone().into()).await.unwrap();
+    let from = it.log.bounds().high_watermark;
+    model.write(&mut it, 60).await;
+    it.compact(EAGER);
+    for _ in 0..2 {
+        it.reach_from(from, &last(&model.committed)).await;
+        it.clock.advance(48 * HOUR);
+        model.write(&mut it, 5).await;
+    }
+    assert!(within(PATIENCE, async || it.store.store.metrics().compaction_failing == 1).await);
+    let kept = conformance::read(it.log.clone(), ReadRequest::new(start, 1)).await.unwrap();
+    assert_eq!(conformance::bytes(&kept)[17..bytes.len()], bytes[17..]);
+    it.store.store.delete_records(&it.log, from).await.unwrap();
+    expire(&it, &mut model).await;
+    it.store.close();
+}
+
 /// The cleaner is paced all the time, and the store's clock stands still.
 #[tokio::test]
 async fn cleaning_finishes_while_commits_never_pause() {

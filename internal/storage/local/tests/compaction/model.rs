@@ -15,6 +15,7 @@ use ottla_storage::{
     ReadRequest, SeededRandom, Stamp,
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
+use ottla_testing_internal::{PATIENCE, within};
 
 use super::harness::Store;
 
@@ -85,8 +86,12 @@ impl Running {
 
     /// The records that a consumer of committed records gets, and the number of markers that it passes.
     pub async fn read(&self) -> (Entries, usize) {
+        self.read_from(Offset::ZERO).await
+    }
+
+    async fn read_from(&self, from: Offset) -> (Entries, usize) {
         let (bounds, mut found, mut markers) = (self.log.bounds(), Entries::new(), 0);
-        let mut at = bounds.log_start;
+        let mut at = bounds.log_start.max(from);
         while at < bounds.last_stable {
             let search =
                 self.log.clone().find_aborted(AbortedSearch::new(at..bounds.last_stable, 1)).await.unwrap();
@@ -115,6 +120,15 @@ impl Running {
             }
         }
         (found, markers)
+    }
+
+    /// Lets time pass until the log has these records from an offset on.
+    pub async fn reach_from(&self, from: Offset, expected: &Entries) {
+        let is_reached = async || {
+            self.clock.advance(Duration::from_secs(1));
+            self.read_from(from).await.0 == *expected
+        };
+        assert!(within(PATIENCE, is_reached).await, "{:?}", self.read_from(from).await.0);
     }
 
     /// Waits until the log has these records, and checks every state on the way. Returns the number of markers.

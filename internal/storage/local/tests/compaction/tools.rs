@@ -163,6 +163,33 @@ async fn the_cleaner_does_not_seal_a_wrong_offset() {
     assert_eq!(fs::read(&path).unwrap(), bytes);
 }
 
+/// The damaged batch may have values of any key, so no tombstone may go before the repair.
+#[tokio::test]
+async fn the_cleaner_passes_a_damaged_segment() {
+    let dir = copy_of(&sealed());
+    let path = dir.path().join(longest_sealed());
+    flip(&path, 70);
+    let damaged = fs::read(&path).unwrap();
+    let mut it = open(dir.path());
+    let (from, mut model) = (it.log.bounds().high_watermark, Model::new(1));
+    for _ in 0..40 {
+        model.append(&mut it, 3).await;
+    }
+    assert!(last(&model.committed) != values(&model.committed));
+    it.compact(EAGER);
+    for _ in 0..3 {
+        it.reach_from(from, &last(&model.committed)).await;
+        assert!(within(PATIENCE, async || it.store.store.metrics().compaction_failing == 1).await);
+        it.clock.advance(48 * HOUR);
+        model.append(&mut it, 3).await;
+    }
+    it.store.close();
+    assert_eq!(fs::read(&path).unwrap(), damaged);
+    assert!(repair(dir.path()));
+    let found = read(dir.path()).await;
+    assert!(last(&model.committed).iter().all(|(offset, entry)| found.get(offset) == Some(entry)));
+}
+
 #[tokio::test]
 async fn a_sealed_index_comes_back() {
     let all = read(copy_of(&sealed()).path()).await;

@@ -2,19 +2,22 @@
 
 use std::{fs, time::Duration};
 
-use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, OffsetRow, Storage};
 use ottla_storage_local::Options;
-use ottla_storage_tools::repair::{Repair, SKIPPED_OFFSETS};
+use ottla_storage_tools::{
+    inspect,
+    repair::{Repair, SKIPPED_OFFSETS},
+};
 use ottla_testing_internal::scratch_dir;
 
 use super::{
     files::{change, wal_records},
-    killed::{Killed, listed, logs},
+    killed::{Killed, listed, logs, read_all},
 };
 use crate::{
     fixture::{self, BATCHES, FIRST, Writer, batch, build, copy, files_of, open, plain, try_open_with},
-    watermarks::quiet_directory,
+    watermarks::{RECORD, quiet_directory, wal_file},
 };
 
 /// Consumers must not miss new records because they committed an offset after the last one that is left.
@@ -27,16 +30,7 @@ async fn new_records_come_after_the_committed_offsets() {
         let committed = killed.ends[1] + 7;
         // Somebody took a timestamp for an offset.
         for (group, offset) in [("fast", committed), ("wrong", 1_700_000_000_000)] {
-            let row = OffsetRow {
-                key: OffsetKey { topic: TopicId([9; 16]), partition: PartitionIndex(1) },
-                topic_name: "orders".into(),
-                offset: Offset(offset),
-                leader_epoch: LeaderEpoch(0),
-                metadata: String::new(),
-                committed_at: TimestampMs(1),
-                expires_at: None,
-            };
-            store.groups().commit_offsets(group, vec![row]).await.unwrap();
+            store.groups().commit_offsets(group, vec![offset_row(1, offset)]).await.unwrap();
         }
         store.close().await.unwrap();
         if has_older_files {
@@ -103,6 +97,57 @@ async fn an_emptied_log_does_not_begin_again_without_the_checkpoint() {
     store.close().await.unwrap();
 }
 
+/// Without the checkpoint and the last segments, only the groups tell how far a log has come.
+#[tokio::test]
+async fn a_log_without_a_trace_of_its_end_begins_after_every_committed_offset() {
+    for (keeps_first_segment, committed) in [(false, 5 * SKIPPED_OFFSETS), (true, 300)] {
+        let dir = scratch_dir();
+        build(dir.path()).await;
+        let store = open(dir.path());
+        let ([_, second], mut writer) = (logs(&store), Writer::new(&store));
+        for number in 0..40 {
+            writer.write(&second, plain(number)).await;
+        }
+        store.groups().commit_offsets("fast", vec![offset_row(0, committed)]).await.unwrap();
+        store.close().await.unwrap();
+        let records = wal_records(dir.path());
+        let older = records.iter().filter(|it| it.path != records[records.len() - 1].path);
+        older.for_each(|record| change(&record.path, |bytes| bytes.fill(0)));
+        fs::remove_dir_all(dir.path().join("checkpoint")).unwrap();
+        for suffix in ["log", "index", "timeindex"] {
+            let lost = files_of(dir.path(), FIRST, suffix).split_off(keeps_first_segment.into());
+            lost.iter().for_each(|path| fs::remove_file(path).unwrap());
+        }
+
+        Repair::plan(dir.path()).unwrap().apply().unwrap();
+        inspect::check(dir.path(), &mut |problem| panic!("{problem}")).unwrap();
+        let store = open(dir.path());
+        let [first, _] = logs(&store);
+        assert_eq!(Writer::new(&store).write(&first, plain(0)).await.0, committed + SKIPPED_OFFSETS);
+        store.close().await.unwrap();
+    }
+}
+
+/// librdkafka commits the offset behind a marker, but not behind an empty batch.
+#[tokio::test]
+async fn a_log_whose_end_is_lost_ends_with_a_marker() {
+    for (lost, end) in [(500..501, 10), (0..RECORD, 10 + SKIPPED_OFFSETS)] {
+        let dir = quiet_directory(false).await;
+        change(&wal_file(dir.path()), |bytes| bytes[10 * RECORD..][lost].fill(1));
+        Repair::plan(dir.path()).unwrap().apply().unwrap();
+        assert!(!Repair::plan(dir.path()).unwrap().is_needed());
+        let store = open(dir.path());
+        let [first, _] = logs(&store);
+        let last = BatchHeader::parse(&fixture::read_bytes(&first, end - 1, 1).await.unwrap()).unwrap();
+        assert_eq!(
+            (last.is_control(), last.base_offset.0, first.bounds().last_stable.0),
+            (true, end - 1, end)
+        );
+        assert_eq!(read_all(&first).await.len(), 9);
+        store.close().await.unwrap();
+    }
+}
+
 /// If the end of the write-ahead log is missing, the broker cannot know a producer's last batch.
 #[tokio::test]
 async fn a_producer_goes_on_without_the_write_ahead_log() {
@@ -110,7 +155,6 @@ async fn a_producer_goes_on_without_the_write_ahead_log() {
     let dir = killed.copy();
     fs::remove_dir_all(dir.path().join("wal")).unwrap();
     let repair = Repair::plan(dir.path()).unwrap();
-    assert!(repair.to_string().contains("orders-0: 1 idempotent producer is forgotten"), "{repair}");
     repair.apply().unwrap();
     let store = open(dir.path());
     let [first, _] = logs(&store);
@@ -135,11 +179,6 @@ async fn a_producer_goes_on_after_its_lost_batches() {
             fs::remove_dir_all(dir.path().join("checkpoint")).unwrap();
         }
         let repair = Repair::plan(dir.path()).unwrap();
-        let text = repair.to_string();
-        // The checkpoint may know the producer's last batch although the batch is lost.
-        // The segments may already hold the damaged batches.
-        let may_know = has_checkpoint || text.contains("No lost record");
-        assert!(may_know || text.contains("orders-0: 1 idempotent producer is forgotten"), "{text}");
         repair.apply().unwrap();
         let store = open(dir.path());
         let [first, _] = logs(&store);
@@ -151,7 +190,7 @@ async fn a_producer_goes_on_after_its_lost_batches() {
 
 /// The checkpoint knows the first of two lost batches, but not the second.
 #[tokio::test]
-async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches() {
+async fn a_producer_repeats_no_batch_and_goes_on_if_the_checkpoint_is_between_its_lost_batches() {
     let (running, dir) = (scratch_dir(), scratch_dir());
     build(running.path()).await;
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
@@ -176,11 +215,15 @@ async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches()
     let repair = Repair::plan(dir.path()).unwrap();
     let text = repair.to_string();
     assert!(text.contains("orders-0: offsets 300 to 305 are lost (6)"), "{text}");
-    assert!(text.contains("orders-0: 1 idempotent producer is forgotten"), "{text}");
     repair.apply().unwrap();
+    open(dir.path()).close().await.unwrap();
     let store = open(dir.path());
-    let [first, _] = logs(&store);
-    assert_eq!(Writer::new(&store).write(&first, batch(BATCHES + 2)).await, Offset(306));
+    let ([first, _], mut writer) = (logs(&store), Writer::new(&store));
+    for number in [BATCHES - 4, BATCHES - 1, BATCHES + 2, BATCHES + 2] {
+        assert_eq!(writer.write(&first, batch(number)).await.0, number * fixture::RECORDS);
+    }
+    let producers = store.producers(&first).await;
+    assert!(producers[0].batches.iter().all(|it| it.first_sequence.0 >= 0), "it may skip sequences again");
     store.close().await.unwrap();
 }
 
@@ -210,4 +253,16 @@ async fn a_producer_goes_on_after_its_deleted_batches() {
     let [first, _] = logs(&store);
     assert_eq!(Writer::new(&store).write(&first, batch(BATCHES + 1)).await, end);
     store.close().await.unwrap();
+}
+
+fn offset_row(partition: i32, offset: i64) -> OffsetRow {
+    OffsetRow {
+        key: OffsetKey { topic: TopicId([9; 16]), partition: PartitionIndex(partition) },
+        topic_name: "orders".into(),
+        offset: Offset(offset),
+        leader_epoch: LeaderEpoch(0),
+        metadata: String::new(),
+        committed_at: TimestampMs(1),
+        expires_at: None,
+    }
 }

@@ -156,7 +156,7 @@ pub async fn read_all(log: &Arc<dyn Log>) -> Content {
         for batch in Batches::new(fixture::read_bytes(log, offset, 1 << 20).await.unwrap()) {
             let Ok(batch) = batch else { break };
             batch.check_crc().unwrap();
-            for record in batch.records().unwrap() {
+            for record in batch.records().unwrap().filter(|_| !batch.header().is_control()) {
                 let record = record.unwrap();
                 content.insert(record.offset.0, (record.timestamp.0, record.value.unwrap().to_vec()));
             }

@@ -5,5 +5,6 @@ mod clients;
 mod files;
 mod killed;
 mod losses;
+mod ordered;
 mod random;
 mod refusals;

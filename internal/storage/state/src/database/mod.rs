@@ -43,6 +43,7 @@ pub(crate) mod transactions;
 mod writer;
 
 use std::{
+    collections::HashMap,
     fmt, fs, io,
     path::{Path, PathBuf},
     sync::{
@@ -53,7 +54,7 @@ use std::{
 };
 
 use ottla_lean::{Erased, task::block_thread_on};
-use ottla_records::LogId;
+use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Clock, Damage, FaultHandler, StateStoreError, TopicRow};
 use ottla_storage_files::{
     disk::{Pace, PendingWrites, Purpose, unless_missing},
@@ -291,6 +292,22 @@ impl StateDb {
     /// topic is removed with the last of its logs. If this fails, the next start does it again.
     pub fn log_is_gone(&self, log: LogId) {
         drop(self.delete(move |db| topics::log_is_gone(db, log)));
+    }
+
+    /// Moves committed offsets back to the `ends` of their logs, and returns their number. If there are any, the members of all
+    /// groups must join again, because their own positions may be ahead too. This blocks.
+    pub fn rewind_offsets(
+        &self,
+        ends: HashMap<LogId, Offset>,
+        now: TimestampMs,
+    ) -> Result<usize, StateStoreError> {
+        block_thread_on(self.request(move |db| {
+            let moved = offsets::rewind(db, &ends)?;
+            if moved > 0 {
+                groups::remove_all_members(db, now)?;
+            }
+            Ok(moved)
+        }))
     }
 
     /// Runs a test for space on the writer, because it briefly takes the space that a commit could need.

@@ -3,9 +3,9 @@
 //! Numbers stand for groups and topics, which makes a row of `group_offsets` about 30 bytes long. So a page
 //! holds more than a hundred rows, and the commits of many groups change only a few pages.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
-use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use ottla_records::{LeaderEpoch, LogId, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetTopic};
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
@@ -69,6 +69,34 @@ pub(super) fn commit(
         }
     }
     Ok(())
+}
+
+/// Moves the offsets that are beyond the ends of their logs back to these ends, also those of open transactions. Returns their number.
+pub(super) fn rewind(db: &Connection, ends: &HashMap<LogId, Offset>) -> Result<usize, RequestError> {
+    let mut moved = 0;
+    for table in ["group_offsets", "pending_offsets"] {
+        let mut select = db.prepare(&format!(
+            "SELECT group_number, topic_number, own.partition_index, offset, log_id FROM {table} AS own
+             CROSS JOIN offset_topics ON number = topic_number
+             CROSS JOIN partitions ON topic = id AND partitions.partition_index = own.partition_index"
+        ))?;
+        let (mut rows, mut ahead) = (select.query([])?, Vec::<[i64; 4]>::new());
+        while let Some(row) = rows.next()? {
+            let (offset, log) = (Offset(row.get(3)?), LogId(row.get::<_, i64>(4)?.cast_unsigned()));
+            if let Some(end) = ends.get(&log).filter(|end| **end < offset) {
+                ahead.push([row.get(0)?, row.get(1)?, row.get(2)?, end.0]);
+            }
+        }
+        // The epoch and the metadata describe lost records.
+        let mut update = db.prepare(&format!(
+            "UPDATE {table} SET offset = ?4, leader_epoch = NULL, metadata = ''
+             WHERE group_number = ?1 AND topic_number = ?2 AND partition_index = ?3 AND offset > ?4"
+        ))?;
+        for values in ahead {
+            moved += update.execute(values)?;
+        }
+    }
+    Ok(moved)
 }
 
 /// Reads a group's offsets for these partitions, in the given order.

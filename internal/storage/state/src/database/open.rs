@@ -74,7 +74,7 @@ impl WritableDb {
             make_durable(&db, path)?;
         }
         let snapshot = db.unchecked_transaction().map_err(failed)?;
-        let ledger = pages::verify(&snapshot, path, mark.found(), Depth::Quick)?;
+        let ledger = pages::verify(&snapshot, path, mark.found(), Depth::Start)?;
         if ledger.is_none() {
             check::refuse_malformed(&snapshot, path)?;
         }

@@ -2,6 +2,9 @@
 
 use std::{fmt, path::PathBuf};
 
+use ottla_lean::SortedSet;
+use ottla_records::LogId;
+
 /// Each table, and what the loss of its rows means. The other tables have lines of their own.
 const MEANINGS: [(&[&str], &str); 10] = [
     (
@@ -44,6 +47,8 @@ pub(super) struct Losses {
     /// The generated names.
     pub(super) renamed_topics: Vec<String>,
     pub(super) incomplete_topics: Vec<String>,
+    /// The new logs that take the place of lost partitions.
+    pub(super) new_logs: SortedSet<LogId>,
     /// Set if all topics get an empty `cleanup.policy`. Describes the replaced values.
     pub(super) earlier_policies: Option<Vec<String>>,
     pub(super) keeps_offsets: bool,

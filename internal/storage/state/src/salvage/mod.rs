@@ -84,6 +84,11 @@ impl Salvage {
             || self.losses.affects(&catalog_tables::NAMES)
     }
 
+    /// Whether this is a new, empty log for a partition whose own log is unknown.
+    pub fn is_new_log(&self, log: LogId) -> bool {
+        self.losses.new_logs.contains(&log)
+    }
+
     /// The rows that the new database leaves out, because their producers may have begun other transactions since.
     pub fn removed_transactions(&self) -> &[TransactionRow] {
         &self.removed_transactions

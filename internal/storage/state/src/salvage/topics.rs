@@ -154,7 +154,9 @@ impl NewTopics<'_> {
             if let Some(gap) = (*index as usize).checked_sub(logs.len()).filter(|gap| *gap <= self.fillable)
                 && self.place(*log)
             {
-                logs.extend((self.next..).take(gap).map(LogId).chain([*log]));
+                let new = (self.next..).take(gap).map(LogId);
+                self.losses.new_logs.extend(new.clone());
+                logs.extend(new.chain([*log]));
                 (self.next, self.fillable) = (self.next + gap as u64, self.fillable - gap);
             }
         }

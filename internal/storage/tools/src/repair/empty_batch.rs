@@ -1,24 +1,57 @@
 //! Batches without records, which take the place of lost ones.
+//!
+//! A log ends with a marker instead, because librdkafka commits the offset behind a marker, but not behind an empty batch. Its
+//! groups would show a lag for ever.
 
 use std::io;
 
-use ottla_records::{BatchHeader, LeaderEpoch, batch::HEADER_SIZE};
+use bytes::Bytes;
+use ottla_lean::SortedMap;
+use ottla_records::{
+    BatchHeader, LeaderEpoch, Offset, Outcome, ProducerEpoch, ProducerId, ProducerInstance, TimestampMs,
+    batch::HEADER_SIZE,
+};
 
-use super::log::{EMPTY_MAX, LogPlan, LostRange};
+use super::{
+    log::{EMPTY_MAX, LogPlan, LostRange},
+    transaction_plan::RestoredMarker,
+};
 
-/// Covers lost offsets of a log with the restored markers, and with empty batches between them.
+/// A marker that ends no transaction.
+const LAST_MARKER: RestoredMarker = RestoredMarker {
+    producer: ProducerInstance { id: ProducerId::NONE, epoch: ProducerEpoch::NONE },
+    outcome: Outcome::Commit,
+    timestamp: TimestampMs::NONE,
+};
+
+/// Covers lost offsets of a log with the restored batches and markers, and with empty batches between them.
 pub(super) fn cover(
     log: &LogPlan,
-    LostRange { mut from, next }: LostRange,
+    range: LostRange,
     epoch: LeaderEpoch,
     write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    for (&at, marker) in log.transactions.markers.range(from..next) {
+    let LostRange { mut from, next } = range;
+    for (at, batch) in restored(log, &log.transactions.markers, range, epoch) {
         empty_batches(LostRange { from, next: at }, epoch).try_for_each(|batch| write(&batch))?;
-        write(&marker.to_batch(at, epoch))?;
-        from = at.plus(1);
+        write(&batch)?;
+        from = BatchHeader::parse(&batch).map_err(io::Error::other)?.next_offset();
     }
-    empty_batches(LostRange { from, next }, epoch).try_for_each(|batch| write(&batch))
+    let last = (from < next && next == log.end).then(|| next.plus(-1));
+    empty_batches(LostRange { from, next: last.unwrap_or(next) }, epoch)
+        .try_for_each(|batch| write(&batch))?;
+    last.map_or(Ok(()), |at| write(&LAST_MARKER.to_batch(at, epoch)))
+}
+
+/// The restored batches of a log and these markers, as far as they lie in a range.
+pub(super) fn restored(
+    log: &LogPlan,
+    markers: &SortedMap<Offset, RestoredMarker>,
+    LostRange { from, next }: LostRange,
+    epoch: LeaderEpoch,
+) -> SortedMap<Offset, Bytes> {
+    let markers = markers.range(from..next).map(|(at, marker)| (*at, marker.to_batch(*at, epoch)));
+    log.restored.range(from..next).map(|(at, batch)| (*at, batch.to_batch(epoch))).chain(markers).collect()
 }
 
 /// Empty batches that cover a range of offsets. Compaction in Kafka leaves such batches too, and clients skip
@@ -35,8 +68,6 @@ fn empty_batches(range: LostRange, epoch: LeaderEpoch) -> impl Iterator<Item = [
 
 #[cfg(test)]
 mod tests {
-    use ottla_records::Offset;
-
     use super::*;
 
     #[test]

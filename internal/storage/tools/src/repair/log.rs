@@ -18,8 +18,9 @@ use super::{
     error::RepairError,
     segments::{FoundSegment, Run},
     transaction_plan::TransactionPlan,
+    twins::RestoredBatch,
     wal::LogRecords,
-    wal_batches::WalBatches,
+    wal_batches::{WalBatch, WalBatches},
 };
 
 /// The most offsets in one empty batch.
@@ -66,6 +67,18 @@ pub(super) struct LostRange {
     pub(super) from: Offset,
     /// The offset after the last lost record.
     pub(super) next: Offset,
+}
+
+/// How much the repair knows about the end of a log.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum LogEnd {
+    Known,
+    /// Its last segment is intact, but only the damaged checkpoint could tell whether another one followed.
+    Likely,
+    /// A part of the write-ahead log may have had later records.
+    Near,
+    /// It may have had any number of later records.
+    Unknown,
 }
 
 /// A segment to write again.
@@ -117,8 +130,10 @@ pub(super) struct LogPlan {
     pub(super) transactions: TransactionPlan,
     /// The lost ranges from the log start on.
     pub(super) lost: Vec<LostRange>,
+    /// The damaged batches that come back from the other topic of an ordered pair. They do not count as lost.
+    pub(super) restored: SortedMap<Offset, RestoredBatch>,
     /// The producers in the checkpoint account for all batches before this offset.
-    state_end: Offset,
+    pub(super) state_end: Offset,
     /// Producers that last wrote before this offset may have written lost batches.
     pub(super) producers_from: Offset,
     /// Whether the last batches may be missing without a trace.
@@ -133,6 +148,8 @@ pub(super) struct LogPlan {
     pub(super) last_lsn: u64,
     /// The batches in the old write-ahead log.
     pub(super) batches: WalBatches,
+    /// The places of the damaged ones.
+    pub(super) damaged_batches: Vec<WalBatch>,
 }
 
 impl LogPlan {
@@ -226,6 +243,7 @@ impl LogPlan {
             epochs,
             transactions: TransactionPlan { saved: saved.transactions, ..TransactionPlan::default() },
             lost: Vec::new(),
+            restored: SortedMap::new(),
             state_end: saved.state_end,
             producers_from: Offset::ZERO,
             may_lack_end: false,
@@ -234,6 +252,7 @@ impl LogPlan {
             known_end,
             last_lsn: records.last_lsn,
             batches: records.batches,
+            damaged_batches: records.damaged,
         };
         if begin < first {
             plan.new_segments.push(NewSegment { base: begin, sources: plan.fill(begin, first) });
@@ -256,6 +275,7 @@ impl LogPlan {
                 self.batches.insert(batch);
             }
         }
+        self.damaged_batches.extend(records.damaged);
         self.find_lost()
     }
 
@@ -265,15 +285,17 @@ impl LogPlan {
     }
 
     /// Continues the log after the `committed` offsets: consumers have seen the records before them.
-    pub(super) fn continue_after(
-        &mut self,
-        committed: &[Offset],
-        may_lack_end: bool,
-    ) -> Result<(), RepairError> {
+    pub(super) fn continue_after(&mut self, committed: &[Offset], end: LogEnd) -> Result<(), RepairError> {
         // A client can commit any offset, so this limits the effect of a wrong one.
-        let possible = committed.iter().filter(|it| it.0 - self.end.0 <= EMPTY_MAX).max();
-        self.end = self.end.max(possible.copied().unwrap_or(self.end));
-        self.may_lack_end = may_lack_end;
+        let batches = if end == LogEnd::Unknown { EMPTY_BATCHES - 1 } else { 1 };
+        let is_possible = |it: &&Offset| (1..=batches * EMPTY_MAX).contains(&it.0.saturating_sub(self.end.0));
+        let passed = committed.iter().filter(is_possible).max().copied();
+        self.end = passed.unwrap_or(self.end);
+        self.may_lack_end = match end {
+            LogEnd::Known => false,
+            LogEnd::Likely => passed.is_some(),
+            LogEnd::Near | LogEnd::Unknown => true,
+        };
         self.find_lost()
     }
 
@@ -375,17 +397,22 @@ impl LogPlan {
         sources
     }
 
-    fn find_lost(&mut self) -> Result<(), RepairError> {
+    pub(super) fn find_lost(&mut self) -> Result<(), RepairError> {
         let tail = self.tail();
         let sources = self.new_segments.iter().flat_map(|segment| &segment.sources).chain(&tail);
         let mut lost: Vec<LostRange> = Vec::new();
-        for range in
-            sources.filter_map(|source| if let Source::Lost(range) = source { Some(range) } else { None })
-        {
-            match lost.last_mut() {
-                Some(last) if last.next == range.from => last.next = range.next,
-                _ => lost.push(*range),
+        let mut add = |from, next| match lost.last_mut() {
+            _ if from >= next => {}
+            Some(last) if last.next == from => last.next = next,
+            _ => lost.push(LostRange { from, next }),
+        };
+        for source in sources {
+            let &Source::Lost(LostRange { mut from, next }) = source else { continue };
+            for (base, batch) in self.restored.range(from..next) {
+                add(from, *base);
+                from = batch.header.next_offset();
             }
+            add(from, next);
         }
         if let Some(far) = lost.iter().find(|range| range.next.0 - range.from.0 > EMPTY_MAX * EMPTY_BATCHES) {
             let (name, from, to) = (self.name.clone(), far.from, Offset(far.next.0 - 1));

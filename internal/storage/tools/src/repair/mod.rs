@@ -5,8 +5,8 @@
 //! no old file, except those that compaction has left or replaced. Unsorted records stay in their files (`sealing`).
 //!
 //! A log is put together from everything that is intact (`log`): the segments, the batches in the write-ahead
-//! log, and the frames of the checkpoint. The CRCs decide what is intact. A damaged state database is
-//! replaced in the same step (`state`).
+//! log, and the frames of the checkpoint. The CRCs decide what is intact. An ordered topic and its view
+//! also have each other's records (`twins`). A damaged state database is replaced in the same step (`state`).
 
 mod catalog;
 mod checkpoint;
@@ -23,6 +23,7 @@ mod state;
 mod tests;
 mod transaction_plan;
 mod transactions;
+mod twins;
 mod wal;
 mod wal_batches;
 mod wal_files;
@@ -41,7 +42,7 @@ use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
     BLOCK, Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SettingsOwner, SystemClock,
-    SystemRandom, TopicRow, TransactionRow,
+    SystemRandom, TopicRow, TransactionRow, note_lost_batches,
 };
 use ottla_storage_files::{
     checkpoint::{Checkpoints, LogCheckpoint},
@@ -61,9 +62,10 @@ pub(crate) use self::transactions::aborted_row;
 pub use self::{error::RepairError, log::SKIPPED_OFFSETS};
 use self::{
     error::failed,
-    log::{FoundLog, LogPlan},
+    log::{FoundLog, LogEnd, LogPlan},
     segments::RecordedEnd,
     transactions::TransactionEpochs,
+    twins::OrderedPair,
     wal::{LogRecords, OldFiles, SavedWal},
 };
 use crate::inspect::{
@@ -246,6 +248,7 @@ fn find_plan(
         known: known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())),
         logs: contents.topics.iter().flat_map(partitions).collect(),
         committed: committed_offsets(state, &contents.topics)?,
+        ordered: twins::pairs(&contents.topics),
         transactions: transaction_rows(state)?,
         salvage,
         remote: RemoteList::read(state, dir)?,
@@ -277,9 +280,16 @@ struct Topics<'a> {
     logs: SortedMap<LogId, Partition>,
     /// The offsets that groups and schedules have reached in each log.
     committed: HashMap<LogId, Vec<Offset>>,
+    ordered: Vec<OrderedPair>,
     transactions: Vec<TransactionRow>,
     salvage: Option<&'a Salvage>,
     remote: RemoteList,
+}
+
+impl Topics<'_> {
+    fn committed_in(&self, log: LogId) -> &[Offset] {
+        self.committed.get(&log).map_or(&[], Vec::as_slice)
+    }
 }
 
 /// The partition that a log belongs to.
@@ -448,9 +458,7 @@ impl StorePlan {
                     && header.has_producer_id()
                     && let Some(written) = recent.time_of(path)
                 {
-                    let append_time = (header.timestamp_type() == TimestampType::AppendTime)
-                        .then_some(header.max_timestamp);
-                    wal.producers.replay(*id, header, header.base_offset, append_time, written);
+                    replay_producer(&mut wal.producers, *id, header, written);
                 }
             };
             let segments = segments::read(&files, &topics.remote, *id, recorded_end(&saved), each)?;
@@ -472,11 +480,15 @@ impl StorePlan {
         }
         if !plan.logs.iter().all(LogPlan::is_intact) || !can_start(disk, root, known, &options, now) {
             plan.find_ends(&mut wal, topics)?;
+            plan.restore_twins(&files, &mut wal.producers, topics)?;
         } else if topics.salvage.is_some() || wal.lacks_directory {
             // At most its last write was interrupted.
             plan.has_whole_checkpoint = true;
         } else {
             return Ok(None);
+        }
+        for log in plan.logs.iter_mut().filter(|log| topics.salvage.is_some_and(|it| it.is_new_log(log.id))) {
+            log.continue_after(topics.committed_in(log.id), LogEnd::Unknown)?;
         }
         plan.end_transactions(&files, &mut wal, topics, now)?;
         plan.logs.iter_mut().for_each(LogPlan::skip_unknown_end);
@@ -502,11 +514,31 @@ impl StorePlan {
         let has_no_end = self.logs.iter().any(|log| log.ends_early() && !is_before(log, wal.gap));
         let gap = if has_no_end { Some(u64::MAX) } else { wal.gap };
         for log in &mut self.logs {
-            let committed = topics.committed.get(&log.id).map_or(&[][..], Vec::as_slice);
-            let may_lack_end = is_before(log, gap) || (log.needs_checkpoint && !self.has_whole_checkpoint);
-            log.continue_after(committed, may_lack_end)?;
+            let end = match (self.has_whole_checkpoint, is_before(log, gap)) {
+                (true, true) => LogEnd::Near,
+                (false, lacks_wal) if lacks_wal || log.needs_checkpoint => LogEnd::Unknown,
+                (false, _) if log.last_lsn == 0 => LogEnd::Likely,
+                _ => LogEnd::Known,
+            };
+            log.continue_after(topics.committed_in(log.id), end)?;
         }
         self.has_gap = gap.is_some();
+        Ok(())
+    }
+
+    /// Restores the damaged batches of ordered topics, and tells `producers` about them.
+    fn restore_twins(
+        &mut self,
+        files: &SegmentFiles,
+        producers: &mut Producers,
+        topics: &Topics<'_>,
+    ) -> Result<(), RepairError> {
+        twins::restore(files, &mut self.logs, &topics.ordered)?;
+        for log in &self.logs {
+            for (_, batch) in log.restored.range(log.state_end..) {
+                replay_producer(producers, log.id, &batch.header, self.now);
+            }
+        }
         Ok(())
     }
 
@@ -565,21 +597,23 @@ impl StorePlan {
         repair_swap::decide(disk.as_ref(), root).map_err(unusable)
     }
 
-    /// The producers of a log that are still known after the repair.
+    /// The producers of a log after the repair.
     fn producers_of(&self, log: &LogPlan) -> Vec<ProducerEntry> {
         let mut entries = self.producers.entries(log.id, None, usize::MAX);
-        entries.retain(|entry| is_up_to_date(entry, log));
+        entries.iter_mut().filter(|entry| !is_up_to_date(entry, log)).for_each(note_lost_batches);
         entries
-    }
-
-    fn forgotten_producers(&self, log: &LogPlan) -> usize {
-        let entries = self.producers.entries(log.id, None, usize::MAX);
-        entries.iter().filter(|entry| !is_up_to_date(entry, log)).count()
     }
 }
 
-/// Whether the producer has written nothing that is lost. Otherwise its next batch would seem to leave a gap, and
-/// the broker would refuse it.
+fn replay_producer(producers: &mut Producers, log: LogId, header: &BatchHeader, written: TimestampMs) {
+    if header.has_producer_id() {
+        let append_time =
+            (header.timestamp_type() == TimestampType::AppendTime).then_some(header.max_timestamp);
+        producers.replay(log, header, header.base_offset, append_time, written);
+    }
+}
+
+/// Whether the producer has written nothing that is lost. Otherwise its next batch will seem to leave a gap.
 fn is_up_to_date(entry: &ProducerEntry, log: &LogPlan) -> bool {
     entry.batches.last().map_or(Offset::ZERO, |last| last.base_offset) >= log.producers_from
 }

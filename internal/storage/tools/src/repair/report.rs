@@ -37,6 +37,10 @@ impl fmt::Display for Changes<'_> {
                 let verb = if range.next.0 - range.from.0 == 1 { "is" } else { "are" };
                 writeln!(f, "{name}: {} {verb} lost ({})", Offsets(*range), range.next.0 - range.from.0)?;
             }
+            for (from, batch) in log.restored.iter() {
+                let offsets = Offsets(LostRange { from: *from, next: batch.header.next_offset() });
+                writeln!(f, "{name}: {offsets} will be restored from the other copy of the ordered topic")?;
+            }
             if log.may_lack_end {
                 let (from, next) = (log.end.plus(-SKIPPED_OFFSETS), log.end);
                 writeln!(
@@ -48,18 +52,6 @@ impl fmt::Display for Changes<'_> {
                 writeln!(f, "{name}: {} will be written again", file_name(*base, Part::Cleaned))?;
             }
             transactions(f, log)?;
-            match plan.forgotten_producers(log) {
-                0 => {}
-                1 => writeln!(
-                    f,
-                    "{name}: 1 idempotent producer is forgotten; if it repeats a batch, the batch is written twice"
-                )?,
-                many => writeln!(
-                    f,
-                    "{name}: {many} idempotent producers are forgotten; if one repeats a batch, the batch is written \
-                     twice"
-                )?,
-            }
         }
         for (log, batches) in &plan.without_topic {
             has_lost = true;
@@ -89,11 +81,7 @@ impl fmt::Display for Changes<'_> {
             )?;
         }
         if !plan.has_whole_checkpoint {
-            writeln!(
-                f,
-                "The checkpoint is damaged. Records that clients deleted may be readable again, and the producers \
-                 that it listed may be forgotten."
-            )?;
+            writeln!(f, "The checkpoint is damaged. Records that clients deleted may be readable again.")?;
         }
         if let Some(salvage) = &plan.salvage {
             salvage.fmt(f)?;

@@ -32,7 +32,9 @@ const RING_FILES_MAX: usize = 132;
 #[derive(Debug)]
 pub(super) struct LogRecords {
     pub(super) batches: WalBatches,
-    /// How many of them are in files that a start needs. Other files may still contain deleted logs.
+    /// The places of the batches that are damaged in an intact record.
+    pub(super) damaged: Vec<WalBatch>,
+    /// How many intact batches are in files that a start needs. Other files may still contain deleted logs.
     pub(super) needed: usize,
     /// The log start, if it moved.
     pub(super) log_start: Offset,
@@ -49,6 +51,7 @@ impl LogRecords {
     pub(super) fn none() -> Self {
         Self {
             batches: WalBatches::default(),
+            damaged: Vec::new(),
             needed: 0,
             log_start: Offset::ZERO,
             end: Offset::ZERO,
@@ -240,7 +243,17 @@ impl SavedWal {
         let next = append.base_offset.plus(append.count.into());
         (log.end, log.last_lsn) = (log.end.max(next), log.last_lsn.max(record.lsn));
         self.epoch = self.epoch.max(append.epoch.0);
-        let Some(header) = batch else { return };
+        let place = WalBatch {
+            base: append.base_offset,
+            next,
+            epoch: append.epoch,
+            is_transactional: batch.is_some_and(|header| header.is_transactional()),
+            files: self.files.all.clone(),
+            file: record.file,
+            at: record.at.saturating_add(append.position),
+            len: append.len,
+        };
+        let Some(header) = batch else { return log.damaged.push(place) };
         follow_producer(&mut self.producers, append.log, &header, checkpoint, now);
         let is_needed = checkpoint.replay_from > 0 && file.header.sequence >= checkpoint.replay_from;
         let is_unsorted =
@@ -253,20 +266,10 @@ impl SavedWal {
             log.bypassed = Some((end, next));
             return;
         }
-        let batch = WalBatch {
-            base: append.base_offset,
-            next,
-            epoch: append.epoch,
-            is_transactional: header.is_transactional(),
-            files: self.files.all.clone(),
-            file: record.file,
-            at: record.at + append.position,
-            len: append.len,
-        };
-        if is_needed && header.is_control() {
-            self.last_markers.insert(header.producer_id, batch.clone());
+        if is_needed && header.is_control() && header.has_producer_id() {
+            self.last_markers.insert(header.producer_id, place.clone());
         }
-        log.batches.insert(batch);
+        log.batches.insert(place);
     }
 
     /// Adds an entry of a directory. It finds a batch whose record header is damaged, as it does for a broker.

@@ -33,7 +33,7 @@ use std::{
 
 use ottla_records::LogId;
 use ottla_storage::{
-    Clock, Log, Random, StorageMetrics, SyncError, TimeJudge,
+    Clock, Log, Random, StorageMetrics, SyncError, TimeJudge, WallTime,
     compaction::CompactionNeed,
     conditions::{Case, Conditions, causes::COMPACTION_FAILS},
 };
@@ -41,11 +41,11 @@ use ottla_storage_files::{disk::system, faults::Faults};
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use self::team::Failure;
 pub(crate) use self::{pacer::Pacer, plan::Closed, source::Cut, team::CleanerTeam};
+use self::{plan::RoundKind, team::Failure};
 use crate::{
     flush::RunWriter,
-    log::{LocalLog, Logs, Readers},
+    log::{Lease, LocalLog, Logs, Readers},
     schedule::Urgency,
     segment::SegmentFiles,
     wal::Arena,
@@ -72,6 +72,13 @@ pub(crate) enum CleanError {
     Busy,
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl CleanError {
+    /// Whether a segment is damaged, or a batch cannot be opened.
+    fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Io(error) if error.kind() == ErrorKind::InvalidData)
+    }
 }
 
 impl From<SyncError> for CleanError {
@@ -180,17 +187,47 @@ impl Cleaner {
             return Ok(Duration::MAX);
         }
         let now = self.time.now_for_compaction(&compaction);
-        let Some(plan) = self.plan(log, now.earliest)? else { return Ok(Duration::MAX) };
+        let Some(plan) = self.plan(log, RoundKind::Full, now.earliest)? else { return Ok(Duration::MAX) };
         Ok(match plan.need.clone() {
             CompactionNeed::Nothing => Duration::MAX,
             CompactionNeed::MoreSegments => {
                 self.queues.checkpoint.want_with(log);
                 CHECKPOINT_PAUSE
             }
-            CompactionNeed::Round(dirty) => {
-                let needs_more = self.clean(lease, plan, dirty, now)?;
-                if needs_more { Duration::ZERO } else { Duration::MAX }
-            }
+            CompactionNeed::Round(dirty) => match self.clean(lease, plan, dirty.clone(), now) {
+                Ok(mapped_end) if mapped_end < dirty.end => Duration::ZERO,
+                Ok(_) => Duration::MAX,
+                Err(error) if error.is_unreadable() => {
+                    return self.clean_around_unreadable(lease, log, now).and(Err(error));
+                }
+                Err(error) => return Err(error),
+            },
         })
+    }
+
+    /// Keeps a log with unreadable records from growing. Runs rounds until all new keys are mapped, if enough of them are new.
+    fn clean_around_unreadable(
+        &mut self,
+        lease: &Lease<'_>,
+        log: &Arc<LocalLog>,
+        now: WallTime,
+    ) -> Result<(), CleanError> {
+        let mut rest = None;
+        while let Some(plan) = self.plan(log, RoundKind::AroundUnreadable, now.earliest)? {
+            let dirty = match (rest, plan.need.clone()) {
+                (Some(dirty), _) | (None, CompactionNeed::Round(dirty)) => dirty,
+                (None, CompactionNeed::Nothing) => break,
+                (None, CompactionNeed::MoreSegments) => {
+                    self.queues.checkpoint.want_with(log);
+                    break;
+                }
+            };
+            let mapped_end = self.clean(lease, plan, dirty.clone(), now)?;
+            if mapped_end >= dirty.end {
+                break;
+            }
+            rest = Some(mapped_end..dirty.end);
+        }
+        Ok(())
     }
 }

@@ -20,15 +20,29 @@ pub(crate) struct Closed {
 }
 
 impl Closed {
-    fn summary(&self) -> SegmentSummary {
+    fn summary(&self, kind: RoundKind) -> SegmentSummary {
         let cleaned = self.segment.cleaned();
+        let (clean_end, horizon) = match kind {
+            RoundKind::Full => (cleaned.map(|it| it.clean_end), cleaned.and_then(|it| it.horizon)),
+            RoundKind::AroundUnreadable => (cleaned.map(|_| self.end), None),
+        };
         SegmentSummary {
             offsets: self.segment.base()..self.end,
             bytes: self.segment.len(),
-            clean_end: cleaned.map(|it| it.clean_end),
-            horizon: cleaned.and_then(|it| it.horizon),
+            clean_end,
+            horizon,
         }
     }
+}
+
+/// How a round treats records that it cannot read.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum RoundKind {
+    /// It fails at the first one.
+    Full,
+    /// It leaves them as they are, and removes only the replaced records of other batches. No record counts as clean
+    /// afterwards, so a full round maps them all again once the log is readable.
+    AroundUnreadable,
 }
 
 /// The settings and segments of a log at one moment, and the work that it needs.
@@ -36,12 +50,18 @@ pub(super) struct LogPlan {
     pub(super) settings: LogSettings,
     pub(super) compaction: Compaction,
     pub(super) segments: Vec<Closed>,
+    pub(super) kind: RoundKind,
     pub(super) need: CompactionNeed,
 }
 
 impl Cleaner {
     /// `None` if the log is no longer compacted.
-    pub(super) fn plan(&mut self, log: &Arc<LocalLog>, now: TimestampMs) -> io::Result<Option<LogPlan>> {
+    pub(super) fn plan(
+        &mut self,
+        log: &Arc<LocalLog>,
+        kind: RoundKind,
+        now: TimestampMs,
+    ) -> io::Result<Option<LogPlan>> {
         let settings = self.writer.settings(log);
         let Some(compaction) = settings.compaction else { return Ok(None) };
         self.sort(log).and_then(|()| self.close_segments(log, &settings, &compaction, now)).inspect_err(
@@ -61,13 +81,13 @@ impl Cleaner {
             &compaction,
             now,
             self.queues.uncopied.unheld_end(log.id(), settings.cleanable_end(last_stable)),
-            segments.iter().map(Closed::summary),
+            segments.iter().map(|closed| closed.summary(kind)),
             |at| self.readers.segment_time(log, &segments[at].segment),
             |at| self.readers.first_time(log, &segments[at].segment),
         )?;
         // Recovery could still truncate the segments that are newer than the last checkpoint.
         let need = cleanable.need(checkpointed.unwrap_or(Offset::ZERO));
-        Ok(Some(LogPlan { settings, compaction, segments, need }))
+        Ok(Some(LogPlan { settings, compaction, segments, kind, need }))
     }
 
     /// Sorts the records that a log has from before its topic was compacted. Under an endless load, the flusher never would.

@@ -22,7 +22,7 @@ use ottla_storage_files::segment::Cleaned;
 use super::{
     CleanError, Cleaner,
     output::Output,
-    plan::{Closed, LogPlan},
+    plan::{Closed, LogPlan, RoundKind},
     replace::Replacement,
     source::Source,
 };
@@ -45,20 +45,21 @@ struct Rewrite<'a> {
     log: &'a Arc<LocalLog>,
     settings: LogSettings,
     rules: CompactionRules,
+    kind: RoundKind,
     mapped_end: Offset,
-    /// The segments that are left to do.
+    /// The segments that are left to do. Damaged ones may be missing between them.
     segments: VecDeque<Closed>,
 }
 
 impl Cleaner {
-    /// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
+    /// Runs a round that maps the offsets `dirty`. Returns how far their keys have fitted into memory. The rest needs another one.
     pub(super) fn clean(
         &self,
         lease: &Lease<'_>,
         plan: LogPlan,
         dirty: Range<Offset>,
         now: WallTime,
-    ) -> Result<bool, CleanError> {
+    ) -> Result<Offset, CleanError> {
         let log = lease.log();
         let mut share = self.team.share();
         let began = self.time.monotonic();
@@ -69,26 +70,28 @@ impl Cleaner {
         for closed in &plan.segments {
             let (start, base) = (dirty.start, closed.segment.base());
             if keys.wants(base..closed.end)
-                && let Err(error) = self.map_keys(log, closed, &mut keys, &mut filter)
+                && let Err(error) = self.map_keys(log, closed, plan.kind, &mut keys, &mut filter)
             {
                 // The segments before an unreadable one can still be cleaned.
                 drop((keys, loan, filter, share));
-                if start < base && matches!(&error, CleanError::Io(it) if it.kind() == ErrorKind::InvalidData)
-                {
+                if start < base && error.is_unreadable() {
                     self.clean(lease, plan, start..base, now)?;
                 }
                 return Err(error);
             }
         }
 
-        let LogPlan { settings, compaction, mut segments, .. } = plan;
+        let LogPlan { settings, compaction, mut segments, kind, .. } = plan;
         let mapped_end = keys.end();
         segments.retain(|it| it.segment.base() < mapped_end);
+        if kind == RoundKind::AroundUnreadable {
+            segments = self.without_damaged(log, segments)?;
+        }
         let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
         let last = log.bounds().high_watermark.plus(-1);
         let rules = CompactionRules::new(keys, filter, now, compaction.delete_retention, last);
         let mut rewrite =
-            Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
+            Rewrite { cleaner: self, log, settings, rules, kind, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
             bytes_after += self.replace(lease, base, rewrite.write(base))?;
         }
@@ -105,7 +108,25 @@ impl Cleaner {
             "{}: compacted the records before offset {mapped_end}",
             log.name()
         );
-        Ok(mapped_end < dirty.end)
+        Ok(mapped_end)
+    }
+
+    /// Leaves out the cleaned segments that are damaged. No other segment can be left out, because cleaned ones must come first.
+    fn without_damaged(&self, log: &LocalLog, segments: Vec<Closed>) -> Result<Vec<Closed>, CleanError> {
+        let verify = |closed: &Closed| -> Result<(), CleanError> {
+            let mut source = Source::open(self, log, closed)?;
+            while source.next()?.is_some() {}
+            Ok(())
+        };
+        let mut others = Vec::with_capacity(segments.len());
+        for closed in segments {
+            match closed.segment.cleaned().map(|_| verify(&closed)) {
+                Some(Err(error)) if error.is_unreadable() => {}
+                Some(Err(error)) => return Err(error),
+                None | Some(Ok(())) => others.push(closed),
+            }
+        }
+        Ok(others)
     }
 
     /// Borrows memory from the arena. If that is well filled, a sudden loan would stop the producers until all logs are flushed.
@@ -125,12 +146,14 @@ impl Cleaner {
         &self,
         log: &LocalLog,
         closed: &Closed,
+        kind: RoundKind,
         keys: &mut KeyMap,
         filter: &mut RecordFilter,
     ) -> Result<(), CleanError> {
+        let add = if kind == RoundKind::Full { KeyMap::add } else { KeyMap::add_readable };
         let mut source = Source::open(self, log, closed)?;
         while let Some(batch) = source.next()?.filter(|batch| batch.header().base_offset < keys.end()) {
-            keys.add(&batch, filter).map_err(unreadable)?;
+            add(keys, &batch, filter).map_err(unreadable)?;
         }
         // The offsets of these keys are proven only at the end of a segment with a digest.
         while closed.segment.digest().is_some() && source.next()?.is_some() {}
@@ -155,18 +178,29 @@ impl Rewrite<'_> {
         };
         while let Some(closed) = self.segments.pop_front_if(|next| {
             old.is_empty()
-                || (old.len() < MERGED_MAX && period(next) == first_period && fits(output.len(), next))
+                || (old.len() < MERGED_MAX
+                    && next.segment.base() == cleaned.end
+                    && period(next) == first_period
+                    && fits(output.len(), next))
         }) {
             let mut source = Source::open(self.cleaner, self.log, &closed)?;
             while let Some(batch) = source.next()? {
-                if let Some(KeptBatch { batch, horizon }) = self.rules.apply(&batch).map_err(unreadable)? {
+                let kept = match self.kind {
+                    RoundKind::Full => self.rules.apply(&batch).map_err(unreadable)?,
+                    RoundKind::AroundUnreadable => self.rules.remove_replaced(&batch),
+                };
+                if let Some(KeptBatch { batch, horizon }) = kept {
                     output.append(batch.header(), batch.bytes())?;
                     cleaned.records_end = batch.header().next_offset();
                     cleaned.horizon = cleaned.horizon.into_iter().chain(horizon).min();
                 }
             }
-            (cleaned.end, cleaned.clean_end, epoch) =
-                (closed.end, closed.end.min(self.mapped_end), source.epoch);
+            cleaned.clean_end = match (self.kind, closed.segment.cleaned()) {
+                (RoundKind::Full, _) => closed.end.min(self.mapped_end),
+                (_, Some(before)) if cleaned.clean_end == cleaned.end => before.clean_end,
+                _ => cleaned.clean_end,
+            };
+            (cleaned.end, epoch) = (closed.end, source.epoch);
             cleaned.time = cleaned.time.max(self.cleaner.readers.segment_time(self.log, &closed.segment)?);
             old.push(closed.segment.clone());
         }

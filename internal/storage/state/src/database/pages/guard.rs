@@ -174,7 +174,7 @@ impl Guard {
         file.write(&trailer.put_on(page, number), at)
     }
 
-    /// The start does not read all pages of a large file, but the sum needs the commit number that a write replaces.
+    /// The start has not learnt the commit number of a damaged page, but the sum needs the commit number that a write replaces.
     fn complete_ledger(&self, ledger: &SharedLedger, number: u32) {
         if ledger.lock().is_unknown(number) {
             // SQLite overwrites a free page without reading it. If damage has changed its number, the sum shows that later.

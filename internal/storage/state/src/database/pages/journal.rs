@@ -29,6 +29,8 @@ pub(crate) struct Journal {
     pub(crate) frames: SortedMap<u32, Frame>,
     /// The number of the first commit.
     pub(super) first_commit: Option<u64>,
+    /// Whether frames of a later commit than the wanted one follow.
+    pub(crate) has_torn_end: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -56,6 +58,8 @@ impl Journal {
                 let is_valid = page > 0 && has_salt && sums == [number(frame, 16), number(frame, 20)];
                 let trailer = Trailer::of(bytes, page);
                 if !is_valid || trailer.is_some_and(|trailer| trailer.commit > last) {
+                    // The frames of a rollback stay in the file, and have the number of a commit that has followed.
+                    journal.has_torn_end = trailer.map_or(has_salt, |trailer| trailer.commit > last);
                     return Ok(journal);
                 }
                 uncommitted.push((page, Frame { at: at + FRAME_HEADER as u64, trailer }));

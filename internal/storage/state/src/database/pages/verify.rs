@@ -18,13 +18,16 @@ use super::{
 };
 use crate::database::{beside, error::StateError, files::real_disk};
 
-/// The most pages that a quick verification reads: 16 MiB.
-const QUICK_PAGES: u32 = 4096;
+/// A database with more pages is large: 16 MiB.
+const SMALL_PAGES: u32 = 4096;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(crate) enum Depth {
     /// Of a large database, only the journal, page 1 and the length are verified.
     Quick,
+    /// All pages are read, because only their sum shows an outdated one. A large database may have damaged pages, which fail only
+    /// the requests that need them.
+    Start,
     Full,
 }
 
@@ -53,10 +56,19 @@ pub(crate) fn verify(
         Journal::read(&|buf, at| read_around_bad_blocks(file.as_ref(), buf, at), commits)
     });
     let journal = unless_missing(journal).map_err(|error| StateError::io(path, error))?.unwrap_or_default();
-    read_pages(guard, journal, count, depth == Depth::Full || count <= QUICK_PAGES).map(Some).map_err(damaged)
+    let has_torn_end = journal.has_torn_end;
+    let depth_for_size = if count <= SMALL_PAGES { Depth::Full } else { depth };
+    let ledger = read_pages(guard, journal, count, depth_for_size).map_err(damaged)?;
+    if has_torn_end && depth == Depth::Start {
+        // No condition: a crash during a commit causes this, and that commit was not acknowledged.
+        tracing::warn!(
+            "dropped the last write to state.db, because it is incomplete or damaged; a crash can cause this"
+        );
+    }
+    Ok(Some(ledger))
 }
 
-fn read_pages(guard: &Guard, mut journal: Journal, count: u32, reads_all: bool) -> Result<Ledger, String> {
+fn read_pages(guard: &Guard, mut journal: Journal, count: u32, depth: Depth) -> Result<Ledger, String> {
     let head = guard.head.get();
     if let Some((number, _)) = journal.frames.iter().find(|(_, frame)| frame.trailer.is_none()) {
         return Err(format!("{} in its journal state.db-wal", bad_pages(*number, 1)));
@@ -71,7 +83,7 @@ fn read_pages(guard: &Guard, mut journal: Journal, count: u32, reads_all: bool) 
         return Err("it does not match its journal state.db-wal; one of them is damaged or older".into());
     }
     let stored_count = guard.database.len().map_err(|_| "its length cannot be read")? / PAGE as u64;
-    let (mut pages, mut first_bad, mut bad) = (Vec::new(), None, 0);
+    let (mut pages, mut bad) = (Vec::new(), Vec::new());
     for number in 1..=count {
         let commit = match journal.frames.get(&number) {
             Some(frame) => frame.trailer.map(|trailer| trailer.commit),
@@ -79,17 +91,16 @@ fn read_pages(guard: &Guard, mut journal: Journal, count: u32, reads_all: bool) 
             None if u64::from(number) > stored_count => {
                 return Err(format!("it ends before page {number} of {count}"));
             }
-            None if reads_all => guard.stored_trailer(number).map(|trailer| trailer.commit),
-            None => Some(UNKNOWN),
+            None if depth == Depth::Quick => Some(UNKNOWN),
+            None => guard.stored_trailer(number).map(|trailer| trailer.commit),
         };
-        match commit {
-            Some(commit) => pages.push(commit),
-            None => (first_bad, bad) = (first_bad.or(Some(number)), bad + 1),
-        }
+        pages.push(commit.unwrap_or(UNKNOWN));
+        bad.extend(commit.is_none().then_some(number));
     }
-    if let Some(first) = first_bad {
-        return Err(bad_pages(first, bad));
+    if let Some(first) = bad.first().filter(|_| depth == Depth::Full) {
+        return Err(bad_pages(*first, bad.len()));
     }
-    let ledger = Ledger::new(head, pages, copied);
+    let mut ledger = Ledger::new(head, pages, copied);
+    bad.into_iter().for_each(|number| ledger.damage.set_page(number, true));
     if ledger.has_wrong_sum() { Err(OUTDATED_PAGES.into()) } else { Ok(ledger) }
 }

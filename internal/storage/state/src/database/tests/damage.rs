@@ -6,7 +6,7 @@ use ottla_storage::{Random, SchemaStore, SeededRandom};
 use ottla_sweep::sample_or_full;
 
 use super::*;
-use crate::database::pages::{PAGE, TRAILER};
+use crate::database::pages::{self, PAGE, TRAILER};
 
 const FILES: [&str; 4] = ["state.db", "state.db-wal", "state.db-shm", "state.mark"];
 const FRAME: usize = PAGE + 24;
@@ -193,6 +193,23 @@ fn torn_writes_and_damaged_hints_are_harmless() {
 }
 
 #[test]
+fn a_damaged_last_commit_is_noticed() {
+    let fixture = Fixture::new();
+    let _db = fixture.create(0..2);
+    let whole = fixture.read("state.db-wal");
+    let is_torn = |bytes: &[u8], last| {
+        let read = |buf: &mut [u8], at| std::io::Read::read(&mut &bytes[at as usize..], buf);
+        pages::Journal::read(&read, last).unwrap().has_torn_end
+    };
+    assert!(!is_torn(&whole, 4));
+    for back in [100, FRAME - 10, FRAME + 100] {
+        let mut bytes = whole.clone();
+        bytes[whole.len() - back] ^= 1;
+        assert!(is_torn(&bytes, 3), "{back}");
+    }
+}
+
+#[test]
 fn a_bad_page_fails_only_the_requests_that_need_it() {
     let fixture = Fixture::new();
     drop(fixture.open());
@@ -249,7 +266,7 @@ fn reads_and_the_scrubber_verify_the_journal() {
 }
 
 #[test]
-fn a_large_file_is_left_to_the_scrubber_and_the_check() {
+fn an_outdated_page_of_a_large_file_refuses_the_start() {
     let fixture = Fixture::new();
     fixture.edit("CREATE TABLE large AS SELECT zeroblob(17 << 20)");
     let (at, older) = (fixture.root_of("topics"), fixture.read("state.db"));
@@ -257,8 +274,8 @@ fn a_large_file_is_left_to_the_scrubber_and_the_check() {
     assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
     fixture.write("state.db", at, &older[at..][..PAGE]);
     let what = "some pages are older than its last commit";
-    // A write to the outdated page must not hide it.
-    assert_eq!(scrubbed(&fixture.create(1..2)), [format!("state.db: {what}")]);
+    let refused = fixture.try_open().unwrap_err().to_string();
+    assert!(refused.contains(what) && refused.contains("ottla storage repair"), "{refused}");
     assert_eq!(StateDb::check(&fixture.path()).unwrap()[0].what, what);
     let copied = ReadOnlyStateDb::open(&fixture.path()).unwrap().copy_to(&fixture.file("copy"));
     assert!(matches!(copied, Err(StateError::Damaged { path, .. }) if path == fixture.path()));

@@ -8,6 +8,7 @@ use ottla_storage_files::segment::{MARKER_MAX, Part};
 use ottla_storage_local::formats::SegmentFiles;
 
 use crate::repair::{
+    empty_batch::restored,
     error::{RepairError, failed},
     log::{LogPlan, Source},
     transaction_plan::RestoredMarker,
@@ -57,8 +58,8 @@ pub(super) fn for_each(
                 }
             }
             Source::Lost(range) => {
-                for (offset, marker) in markers.range(range.from..range.next) {
-                    visit(&marker.to_batch(*offset, LeaderEpoch(0))).map_err(failed(files.root()))?;
+                for batch in restored(log, markers, *range, LeaderEpoch(0)).values() {
+                    visit(batch).map_err(failed(files.root()))?;
                 }
             }
             Source::Segment(..) => {}

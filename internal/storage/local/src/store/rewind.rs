@@ -1,0 +1,27 @@
+//! Moves consumer groups back after a crash with `durability=os`.
+//!
+//! Commits of offsets are always synced, so they can outlive their records. New records then get offsets that a group has passed.
+//! Only a start can tell them from the lost ones, because no producer has written yet. After any other stop, a client has
+//! chosen such an offset, and it stays.
+
+use ottla_storage::{Clock, Log, conditions::Case};
+use ottla_storage_files::causes::UNSYNCED_LOST;
+use ottla_storage_state::StateDb;
+
+use super::LogStore;
+
+/// An error does not prevent the start, because the operator may have to delete topics.
+pub(super) fn rewind_groups(store: &LogStore, state: &StateDb) {
+    if !store.may_lack_unsynced {
+        return;
+    }
+    let ends = store.logs.lock().iter().map(|(id, log)| (*id, log.bounds().high_watermark)).collect();
+    let detail = match state.rewind_offsets(ends, store.time.wall()) {
+        Ok(0) => return,
+        Ok(count) => {
+            format!("the start has moved committed offsets back to the ends of their partitions ({count})")
+        }
+        Err(error) => format!("they may skip new records, because the start cannot move them back: {error}"),
+    };
+    store.conditions.raise(&UNSYNCED_LOST, Case::new("groups", &detail));
+}
