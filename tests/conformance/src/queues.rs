@@ -1,9 +1,9 @@
 //! The requirements for a store of queues.
 
-use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
+use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
-    Destination, GroupChange, GroupKind, GroupRow, GroupStore, OffsetKey, PendingRecord, QueueChange, Route,
-    RouteSummary, ShareKey, ShareRow, StateStoreError,
+    Destination, GroupChange, GroupKind, GroupRow, GroupStore, OffsetKey, OffsetRow, PendingRecord,
+    QueueChange, Route, RouteSummary, ShareKey, ShareRow, StateStoreError,
 };
 
 fn row(group: &str, topic: u8, version: i64) -> ShareRow {
@@ -19,6 +19,7 @@ fn row(group: &str, topic: u8, version: i64) -> ShareRow {
 pub async fn queues(store: &dyn GroupStore) {
     shares(store).await;
     routes(store).await;
+    commits(store).await;
 }
 
 async fn shares(store: &dyn GroupStore) {
@@ -114,4 +115,33 @@ async fn routes(store: &dyn GroupStore) {
     assert_eq!(store.routes().await.unwrap(), [summary(&other, 1, 3, 10), summary(&renamed, 1, 4, 30)]);
     move_from(&renamed).await.unwrap();
     assert_eq!(store.routes().await.unwrap(), [summary(&other, 2, 6, 10)]);
+}
+
+async fn commits(store: &dyn GroupStore) {
+    let (key, time) = (row("g", 1, 0).key.partition, TimestampMs(5));
+    let route = Route { source: "marked".into(), destination: Destination::Cancelled };
+    let commit = |expected: Option<(i64, &str)>, offset| {
+        let row = OffsetRow {
+            key,
+            topic_name: "t".into(),
+            offset: Offset(offset),
+            leader_epoch: LeaderEpoch::NONE,
+            metadata: "m".into(),
+            committed_at: time,
+            expires_at: None,
+        };
+        store.change_queues(vec![
+            QueueChange::Expect("marks".into(), key, expected.map(|(at, text)| (Offset(at), text.into()))),
+            QueueChange::Commit("marks".into(), row),
+            QueueChange::Add(route.to_row(), vec![PendingRecord { due: time, batch: "job".into() }]),
+        ])
+    };
+    assert!(matches!(commit(Some((0, "")), 9).await, Err(StateStoreError::Refused(_))));
+    commit(None, 1).await.unwrap();
+    for outdated in [None, Some((0, "m")), Some((1, ""))] {
+        assert!(matches!(commit(outdated, 9).await, Err(StateStoreError::Refused(_))), "{outdated:?}");
+    }
+    commit(Some((1, "m")), 2).await.unwrap();
+    assert_eq!(store.read_offsets("marks", vec![key]).await.unwrap()[0].offset, Offset(2));
+    assert_eq!(store.routes().await.unwrap().iter().find(|it| it.route == route).unwrap().records, 2);
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::{Offset, TimestampMs, TopicId};
 
-use crate::{BoxFuture, OffsetKey, StateStoreError};
+use crate::{BoxFuture, OffsetKey, OffsetRow, StateStoreError};
 
 /// A share group in a partition. The empty group stands for the broker's own reader of a topic with schedules.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -168,6 +168,11 @@ pub enum QueueChange {
     Take(RouteRow, Vec<i64>),
     /// Gives all records of the first route to the second, which must be empty. The time does not depend on their number.
     Rename(RouteRow, RouteRow),
+    /// Refuses all changes of the call unless a consumer group has committed this offset with this metadata, or else has no offset
+    /// there. It must be the call's first change.
+    Expect(Arc<str>, OffsetKey, Option<(Offset, String)>),
+    /// Commits an offset of a consumer group.
+    Commit(Arc<str>, OffsetRow),
 }
 
 /// The store of queues. Every change is durable when its call returns. Changes and claims take effect in the order of the calls, also

@@ -15,6 +15,7 @@ use super::{
     offset_cache::delete_unused_stamps,
     offset_rows::{key, offset, page},
     repeats::{self, last_commit},
+    session::Session,
 };
 
 /// A query for the columns of offsets. They have the times of repeats if the session has that table.
@@ -61,24 +62,25 @@ fn delete_pending(group: &str, keys: &[OffsetKey]) -> Sql {
     with_keys(text, group, keys)
 }
 
-#[async_trait]
-impl OffsetStore for Postgres {
-    fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
-        let upsert = "INSERT INTO group_offset SELECT $1, *
+/// The statements of a plain commit.
+pub(super) fn commit(session: &Session, group: &str, offsets: &[OffsetRow]) -> Vec<Sql> {
+    let upsert = "INSERT INTO group_offset SELECT $1, *
              FROM unnest($2::bytea[], $3::int[], $4::bytea[], $5::bigint[], $6::int[], $7::bytea[], $8::bigint[], $9::bigint[])
              ON CONFLICT (group_id, topic, partition) DO UPDATE
              SET (position, leader_epoch, metadata, committed_at, expires_at) =
                  (excluded.position, excluded.leader_epoch, excluded.metadata, excluded.committed_at, excluded.expires_at)";
-        let written = self.write_for(|session| {
-            let retention = session.link.offset_limits().retention;
-            let commit = match session.has_change_tables {
-                true => {
-                    repeats::parameters(with_offsets(repeats::COMMIT, group, &offsets), &offsets, retention)
-                }
-                false => with_offsets(upsert, group, &offsets),
-            };
-            vec![delete_pending(group, &column(&offsets, |it| it.key)), commit]
-        });
+    let retention = session.link.offset_limits().retention;
+    let commit = match session.has_change_tables {
+        true => repeats::parameters(with_offsets(repeats::COMMIT, group, offsets), offsets, retention),
+        false => with_offsets(upsert, group, offsets),
+    };
+    vec![delete_pending(group, &column(offsets, |it| it.key)), commit]
+}
+
+#[async_trait]
+impl OffsetStore for Postgres {
+    fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
+        let written = self.write_for(|session| commit(session, group, &offsets));
         Box::pin(async { written.await.map(drop) })
     }
 

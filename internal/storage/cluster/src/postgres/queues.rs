@@ -12,6 +12,8 @@ use super::{
     Postgres,
     connection::{Columns, Sql, bytea, column, sql},
     groups::limit,
+    offsets,
+    session::Session,
 };
 
 /// A statement whose first four parameters name a route.
@@ -33,6 +35,8 @@ impl QueueStore for Postgres {
                     | QueueChange::Remove(..)
                     | QueueChange::Take(..)
                     | QueueChange::Rename(..)
+                    // Nothing else keeps two brokers from expecting the same offset.
+                    | QueueChange::Expect(..)
             )
         });
         let turn =
@@ -43,11 +47,11 @@ impl QueueStore for Postgres {
         });
         let raise =
             has_format_3.then(|| sql!("UPDATE counter SET value = 3 WHERE name = 'format' AND value < 3"));
-        Box::pin(
-            self.change(
-                turn.into_iter().chain(raise).chain(changes.into_iter().flat_map(statements)).collect(),
-            ),
-        )
+        let written = self.write_for(|session| {
+            let changes = changes.into_iter().flat_map(|change| statements(session, change));
+            turn.into_iter().chain(raise).chain(changes).collect()
+        });
+        Box::pin(async { written.await.map(drop) })
     }
 
     fn claim_share(
@@ -159,8 +163,24 @@ impl Postgres {
     }
 }
 
-fn statements(change: QueueChange) -> Vec<Sql> {
+fn statements(session: &Session, change: QueueChange) -> Vec<Sql> {
     match change {
+        // The division refuses the change if the offset differs.
+        QueueChange::Expect(group, at, expected) => {
+            let count = i64::from(expected.is_some());
+            let (offset, metadata) = expected.unwrap_or((Offset::ZERO, String::new()));
+            vec![sql!(
+                "SELECT 1 / (count(*) = $4 AND count(*) FILTER (WHERE position = $5 AND metadata = $6) = $4)::int
+                 FROM group_offset WHERE group_id = $1 AND topic = $2 AND partition = $3",
+                bytea(&group),
+                at.topic.0.to_vec(),
+                at.partition.0,
+                count,
+                offset.0,
+                bytea(&metadata),
+            )]
+        }
+        QueueChange::Commit(group, row) => offsets::commit(session, &group, &[row]),
         QueueChange::Reset(row) => vec![with_row(
             "INSERT INTO share VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9) ON CONFLICT (group_id, topic, partition) DO UPDATE
              SET version = $4, start = $5, finished = $6, log_start = $7, log_end = $8, state = $9",

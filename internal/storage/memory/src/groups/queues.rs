@@ -66,7 +66,9 @@ impl Queues {
             QueueChange::Reset(row) | QueueChange::Advance(row) => {
                 drop(self.shares.insert(row.key.clone(), row))
             }
-            QueueChange::Forget { group: None, topic: None } => {}
+            QueueChange::Forget { group: None, topic: None }
+            | QueueChange::Expect(..)
+            | QueueChange::Commit(..) => {}
             QueueChange::Forget { group, topic } => self.shares.retain(|key, _| {
                 group.as_ref().is_some_and(|it| *it != key.group)
                     || topic.is_some_and(|it| it != key.partition.topic)
@@ -103,12 +105,22 @@ impl Queues {
 #[async_trait]
 impl QueueStore for MemoryGroups {
     fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
-        Box::pin(ready(self.change(|_| {
+        Box::pin(ready(self.change(|groups| {
             let mut queues = self.queues.lock();
-            if !queues.admits(&changes) {
+            let is_expected = changes.first().is_none_or(|first| {
+                let QueueChange::Expect(group, key, expected) = first else { return true };
+                let row = groups.0.get(group).and_then(|it| it.offsets.get(key));
+                row.map(|it| (it.offset, it.metadata.clone())) == *expected
+            });
+            if !is_expected || !queues.admits(&changes) {
                 return Err(StateStoreError::Refused("the state of the queue has changed meanwhile".into()));
             }
-            changes.into_iter().for_each(|change| queues.change(change));
+            for change in changes {
+                match change {
+                    QueueChange::Commit(group, row) => groups.commit(&group, vec![row])?,
+                    change => queues.change(change),
+                }
+            }
             Ok(())
         })))
     }

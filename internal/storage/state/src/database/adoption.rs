@@ -195,7 +195,7 @@ fn free_id(db: &Connection, id: TopicId, deleted: &[TopicRow]) -> Result<(), Req
     while let Some(group) = after {
         after = offsets::delete_of_topic(db, id, group)?;
     }
-    queues::change(db, &[QueueChange::Forget { group: None, topic: Some(id) }])?;
+    queues::change(db, &Repeats::default(), &[QueueChange::Forget { group: None, topic: Some(id) }])?;
     topics::drop_deleted(db, id)?;
     if let Some(old) = deleted.iter().find(|it| it.id == id)
         && let Some(log) = old.logs.first()

@@ -1,5 +1,7 @@
 //! The requests of the queue store in SQL. Each function does one request in the caller's transaction.
 
+use std::slice;
+
 use bytes::Bytes;
 use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
@@ -8,9 +10,13 @@ use ottla_storage::{
 };
 use rusqlite::{Connection, OptionalExtension, Row, Rows, params};
 
-use super::{error::RequestError, schema, statements::run};
+use super::{error::RequestError, offsets, repeats::Repeats, schema, statements::run};
 
-pub(super) fn change(db: &Connection, changes: &[QueueChange]) -> Result<(), RequestError> {
+pub(super) fn change(
+    db: &Connection,
+    repeats: &Repeats,
+    changes: &[QueueChange],
+) -> Result<(), RequestError> {
     changes.iter().try_for_each(|change| match change {
         QueueChange::Reset(row) => put(db, row),
         QueueChange::Advance(row) => advance(db, row),
@@ -33,6 +39,14 @@ pub(super) fn change(db: &Connection, changes: &[QueueChange]) -> Result<(), Req
             false => Err(RequestError::Refused("the pending records have changed meanwhile".into())),
         },
         QueueChange::Rename(from, to) => rename(db, from, to),
+        QueueChange::Expect(group, key, expected) => {
+            let found = offsets::read(db, repeats, group, &[*key])?.pop();
+            match found.map(|it| (it.offset, it.metadata)) == *expected {
+                true => Ok(()),
+                false => Err(RequestError::Refused("the committed offset has changed meanwhile".into())),
+            }
+        }
+        QueueChange::Commit(group, row) => offsets::commit(db, repeats, group, slice::from_ref(row)),
     })
 }
 

@@ -231,7 +231,8 @@ impl QueueStore for StateDb {
         let frees = changes.iter().all(|it| {
             matches!(it, QueueChange::Remove(..) | QueueChange::Take(..) | QueueChange::Rename(..))
         });
-        let change = move |db: &Connection| queues::change(db, &changes);
+        let repeats = self.repeats.clone();
+        let change = move |db: &Connection| queues::change(db, &repeats, &changes);
         if adds {
             Box::pin(self.add(change))
         } else if frees {
