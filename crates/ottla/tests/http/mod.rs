@@ -8,6 +8,7 @@ mod memory;
 mod metrics;
 mod queue_full_disk;
 mod queue_outcomes;
+mod queue_retries;
 pub(crate) mod queues;
 pub(crate) mod registry;
 mod sessions;

@@ -66,7 +66,7 @@ impl Member {
         all
     }
 
-    fn leave(mut self) {
+    pub fn leave(mut self) {
         assert_eq!(self.client.call(1, &heartbeat(-1)).error_code, ErrorCode::NONE);
     }
 
@@ -141,7 +141,13 @@ pub fn records(web: &Web, topic: &str) -> Vec<String> {
     let text = web.request("GET", &path, &[], &[]).body_mut().read_to_string().unwrap();
     let lines = text.lines().map(|line| line.parse::<Value>().unwrap()).filter(|it| it["type"] == "record");
     let words = |record: Value| {
-        let parts = [&record].into_iter().chain(record["headers"].as_array().unwrap());
+        // These differ from run to run.
+        let is_identity = |it: &Value| {
+            ["__dlq.errors.topic.id", "__dlq.errors.timestamp"].iter().any(|name| it["name"] == *name)
+        };
+        let parts = [&record]
+            .into_iter()
+            .chain(record["headers"].as_array().unwrap().iter().filter(|it| !is_identity(it)));
         Vec::from_iter(parts.filter_map(|it| it["value"]["text"].as_str())).join(" ")
     };
     lines.map(words).collect()
@@ -368,7 +374,10 @@ fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
     ] {
         assert!(dump.contains(part), "{part} is not in {dump}");
     }
-    let output = run(home.path(), "storage export kafka");
+    let refused = binary().current_dir(&home).args(["storage", "export", "kafka"]).output().unwrap();
+    assert_eq!(refused.status.code(), Some(4), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("Nothing was exported; --accept-loss"));
+    let output = run(home.path(), "storage export kafka --accept-loss");
     for part in [
         "later: dropped schedule.target=out",
         "--group=q --reset-offsets --from-file",
@@ -409,7 +418,7 @@ fn schema_validation_stops_no_letter_but_skips_it_on_the_way_back_and_is_not_exp
 
     let Web { broker, dir: home, .. } = web;
     broker.stop(Signal::TERM);
-    let output = run(home.path(), "storage export kafka");
+    let output = run(home.path(), "storage export kafka --accept-loss");
     assert!(output.contains(&format!("t: dropped {validation}")), "{output}");
 }
 

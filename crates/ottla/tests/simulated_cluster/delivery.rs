@@ -10,7 +10,7 @@ use ottla_protocol::{
     },
 };
 use ottla_simulator::simulate;
-use ottla_storage::{LogBounds, Random, SeededRandom};
+use ottla_storage::{LogBounds, PeerService, Random, SeededRandom};
 use ottla_storage_cluster::Options;
 use serde_json::{Value, json};
 
@@ -170,5 +170,38 @@ fn letters_without_a_copy_are_sent_again_to_another_broker() {
             assert_eq!(answer.parse::<Value>().unwrap()["sent"], sent, "{answer}");
             assert_eq!(bounds(leader, "t"), Some((0, 1000)));
         }
+    });
+}
+
+#[test]
+fn a_pause_is_refused_while_a_broker_would_ignore_it() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let members: [Member; 2] = site.start();
+        create(&members[0], "t", 1, json!({}));
+        let topics = vec![AlterShareGroupOffsetsRequestTopic {
+            topic_name: "t".into(),
+            partitions: vec![Default::default()],
+            ..Default::default()
+        }];
+        let begin = AlterShareGroupOffsetsRequest { group_id: "q".into(), topics, ..Default::default() };
+        let [own, other] = [true, false].map(|is_own| {
+            members.iter().find(|it| it.kafka.broker().ownership().coordinates("q") == is_own).unwrap()
+        });
+        until(|| own.kafka.client().call(0, &begin).error_code == ErrorCode::NONE);
+        let act = |action: &str| own.call("POST", &format!("/api/v1/groups/q/{action}"), &json!({}));
+        assert_eq!(act("pause").0, 200);
+
+        // Like release 0.4, the other broker no longer knows the path.
+        let mut calls = other.cluster().serve(PeerService::Http);
+        site.runtime.spawn(async move {
+            while let Some(call) = calls.recv().await {
+                let _ = call.answer.send(404_u16.to_be_bytes().to_vec().into());
+            }
+        });
+        assert_eq!(act("resume").0, 200);
+        let (status, answer) = act("pause");
+        assert!(status == 409 && answer.contains("is too old to pause a queue"), "{answer}");
+        assert!(!own.kafka.broker().live_settings().queue_settings("q").is_paused);
     });
 }

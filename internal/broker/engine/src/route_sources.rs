@@ -1,11 +1,14 @@
 //! The sources of routes that are not simply the name of a group or a topic. `docs/internals/formats/state.md` describes them.
 //!
-//! Only routes of scheduled records have such sources, and no topic's name has `#` or `>`. So no user can forge one.
+//! Only routes of scheduled records have such sources, and no topic's name has `#`, `>` or `(`. So no user can forge one.
 
 use std::sync::Arc;
 
-use ottla_records::{BatchHeader, Offset, TopicId};
+use ottla_records::{BatchHeader, LogId, Offset, TopicId};
 use ottla_storage::{Destination, Random, Route, RouteRow};
+
+/// The beginning of the source of jobs that are sent again.
+const RETRY: &str = "(retry ";
 
 /// Describes a batch that has left its route, and may be in its target already. It has a route of its own.
 #[derive(Debug, PartialEq)]
@@ -54,6 +57,15 @@ impl Outgoing {
 /// Whether it is too late to cancel or move the records of a route.
 pub(crate) fn is_outgoing(route: &Route) -> bool {
     Outgoing::of(route).is_some()
+}
+
+/// The source of the jobs that are sent again for the letters in this log. It has no owner, because the request checks its user.
+pub(crate) fn retry_of(letters: LogId) -> Arc<str> {
+    format!("{RETRY}{})", letters.0).into()
+}
+
+pub(crate) fn is_retry(route: &Route) -> bool {
+    !route.has_dead_letters() && route.source.starts_with(RETRY)
 }
 
 /// A unique source for scheduled records that no longer follow their topic. They keep their owner.

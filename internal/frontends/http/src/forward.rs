@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use hyper::StatusCode;
 use ottla_storage::Shard;
 use serde::de::DeserializeOwned;
 
@@ -57,6 +58,21 @@ pub(crate) fn parts_of<T: DeserializeOwned>(
     ask_each(request.broker(), &mut nodes.map(|node| (*node, Passed::question(request, scope))), patience)
 }
 
+/// Another broker that does not know a GET of this path, because its release is older. One that does not answer is not counted.
+pub(crate) async fn broker_without(request: &Request, path: &str) -> Option<i32> {
+    let nodes = other_nodes(request.broker());
+    let passed = Passed::of(request, Scope::Part { brokers: nodes.len() + 1 });
+    let (method, path, query, body) = ("GET".into(), path.into(), String::new(), Vec::new());
+    let question = Question::Request(Passed { method, path, query, body, ..passed });
+    let calls = nodes.into_iter().map(|node| (node, ask(request.broker(), node, &question, PATIENCE)));
+    for (node, call) in Vec::from_iter(calls) {
+        if call.await.is_ok_and(|(status, _)| status == StatusCode::NOT_FOUND) {
+            return Some(node);
+        }
+    }
+    None
+}
+
 pub(crate) async fn pass(request: &Request, node: i32, patience: Duration) -> Answer {
     let (status, body) =
         ask(request.broker(), node, &Passed::question(request, Scope::Broker), patience).await?;
@@ -65,7 +81,11 @@ pub(crate) async fn pass(request: &Request, node: i32, patience: Duration) -> An
 
 impl Passed {
     fn question(request: &Request, scope: Scope) -> Question {
-        Question::Request(Self {
+        Question::Request(Self::of(request, scope))
+    }
+
+    fn of(request: &Request, scope: Scope) -> Self {
+        Self {
             method: request.method.into(),
             path: request.path.clone(),
             query: request.query.encoded(),
@@ -75,6 +95,6 @@ impl Passed {
             command_flags: request.command_flags.clone(),
             checks_permissions: request.broker().security().checks_permissions(),
             scope,
-        })
+        }
     }
 }

@@ -85,6 +85,16 @@ pub(super) static QUEUE_OLD_LETTERS: Cause = Cause {
     command: Command::client("ottla queue dead-letters"),
     ends_after: None,
 };
+pub(super) static ROUTE_WITHOUT_OWNER: Cause = Cause {
+    code: "route-without-owner",
+    severity: Severity::Warning,
+    what: "The broker writes scheduled records or dead letters without checking ACLs.",
+    why: "Their setting has no owner, for example because it is older than the ACLs. Users who may write to the source \
+          thus reach the target, and users who may read the target see the source's records.",
+    fix: "If the setting is right, set it again as the user whose permissions should apply:",
+    command: None,
+    ends_after: None,
+};
 pub(super) static LIMITED_PRODUCER: Cause = Cause {
     code: "limited-producer",
     severity: Severity::Note,

@@ -15,10 +15,11 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     Monitor, PATIENCE,
-    causes::{QUEUE_DEAD_LETTERS, QUEUE_OLD_LETTERS},
+    causes::{QUEUE_DEAD_LETTERS, QUEUE_OLD_LETTERS, ROUTE_WITHOUT_OWNER},
 };
 use crate::{
     delivery::{Obstacle, Waiting, count_open_letters},
+    live_settings::RouteKey,
     shell,
 };
 
@@ -51,6 +52,21 @@ pub(super) fn measure(monitor: &Monitor) {
         .env
         .conditions
         .set(&QUEUE_OVERSIZED, monitor.delivery.oversized_records().into_iter().map(oversized).collect());
+    let unowned =
+        monitor.delivery.unowned_routes().into_iter().filter(|it| ownership.coordinates(&it.source));
+    monitor.env.conditions.set(&ROUTE_WITHOUT_OWNER, unowned.map(without_owner).collect());
+}
+
+fn without_owner(RouteKey { has_dead_letters, target, source }: RouteKey) -> Case {
+    let (kind, setting, named) = match has_dead_letters {
+        true => ("group", "errors.deadletterqueue.topic.name", Named::Group(source.to_string())),
+        false => ("topic", "schedule.target", Named::Topic(source.to_string())),
+    };
+    let name = if shell::is_safe(&source) { shell::quoted(&source) } else { "GROUP".into() };
+    Case::new(&format!("{kind} {source}"), &format_args!("it writes to {target}"))
+        .with_command(CommandKind::Client, format!("ottla config set --{kind}={name} {setting}={target}"))
+        .naming(named)
+        .naming(Named::Topic(target.to_string()))
 }
 
 /// Measures the dead letters that nobody has handled. The cases have no reasons, because those can contain secrets.

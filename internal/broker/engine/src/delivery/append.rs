@@ -15,7 +15,10 @@ use super::{
     routes::Obstacle,
 };
 use crate::{
-    Topic, TopicRequest, records::BatchAppender, route_sources::Outgoing, settings::DEAD_LETTERS_ENABLE,
+    Topic, TopicRequest,
+    records::BatchAppender,
+    route_sources::{Outgoing, is_retry},
+    settings::DEAD_LETTERS_ENABLE,
 };
 
 /// About the most bytes of all routes that are appended together, and then deleted in one commit.
@@ -44,12 +47,13 @@ impl Delivery {
         self.appending.close();
     }
 
-    /// The time up to which the records of a route are due. Only a clock that has moved back makes a dead letter wait longer than a
-    /// postponement.
+    /// The time up to which the records of a route are due. Only a clock that has moved back makes a dead letter or a retry wait
+    /// longer than a postponement.
     fn due_until(&self, summary: &RouteSummary) -> TimestampMs {
         let now = self.env.clock.wall();
         let is_far = summary.first_due.0.saturating_sub(now.0) > POSTPONEMENT.as_millis() as i64;
-        if is_far && summary.route.has_dead_letters() { TimestampMs(i64::MAX) } else { now }
+        let is_urgent = summary.route.has_dead_letters() || is_retry(&summary.route);
+        if is_far && is_urgent { TimestampMs(i64::MAX) } else { now }
     }
 
     /// Never returns.

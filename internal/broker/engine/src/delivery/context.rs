@@ -6,7 +6,7 @@ use ottla_lean::SortedMap;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::RouteRow;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::producers::Producers;
 use crate::{
@@ -30,6 +30,8 @@ pub struct Delivery {
     pub(super) appending: Semaphore,
     /// Held while dead letters are sent again, so that two requests do not send the same ones.
     pub(super) resending: tokio::sync::Mutex<()>,
+    /// Tells that a window with dead records was dropped.
+    pub(super) lost_window: Notify,
     pub(super) producers: Producers,
     /// The routes whose owner may not read the first letter's copy, each with that letter's due time and source topic.
     pub(super) denied_copies: Mutex<SortedMap<RouteRow, (TimestampMs, String)>>,
@@ -51,7 +53,6 @@ pub(super) struct Tally {
 
 /// The report of a topic's oversized record.
 struct Oversized {
-    /// 0 if the size is unknown.
     bytes: usize,
     text: String,
     /// The monotonic time at which the report ends.
@@ -76,6 +77,7 @@ impl Delivery {
             writer,
             appending: Semaphore::new(1),
             resending: Default::default(),
+            lost_window: Notify::new(),
             producers: Producers::new(transactions),
             denied_copies: Mutex::default(),
             oversized: Mutex::default(),

@@ -12,11 +12,16 @@ use ottla_records::{NewRecord, Record};
 use ottla_storage::{
     Destination, PendingRecord, QueueChange, ReadError, Route, StateStoreError, conditions::Case,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::{context::Delivery, copies, letter};
+use super::{
+    context::Delivery,
+    copies,
+    letter::{self, Job},
+};
 use crate::{
     failures::SKIPPED_RECORDS,
+    ownership::ShardWatch,
     queues::{DeadRecords, Queue, QueueError},
     read::Isolation,
 };
@@ -46,8 +51,34 @@ impl Delivery {
                         &format!("{subject}: {error}"),
                     );
                 });
+                // A failed commit drops the window, and its dead records are then only in the store.
+                if stored.is_err() && !queue.has_work() {
+                    self.lost_window.notify_one();
+                }
                 if !matches!(stored, Ok(true)) {
                     paused.insert(queue.key.clone(), clock.monotonic() + PAUSE);
+                }
+            }
+        }
+    }
+
+    /// Finds the dead records that a stop, another leader or a failed commit has left without letters. Never returns.
+    pub(super) async fn resume_dead_records(&self) {
+        let (ownership, mut topics) = (&self.env.ownership, self.catalog.topic_changes());
+        let mut shards = ShardWatch::new(ownership);
+        loop {
+            // If the store or the memory keeps failing, other conditions say so.
+            while !self.queues.open_with_dead_records().await {
+                sleep(PAUSE).await;
+            }
+            sleep(PAUSE).await;
+            while shards.gained(ownership).is_none() {
+                tokio::select! {
+                    biased;
+                    () = self.lost_window.notified() => break,
+                    () = shards.changed() => {}
+                    // A broker that has joined counts its shards only when it has read the topics.
+                    Ok(()) = topics.changed() => {}
                 }
             }
         }
@@ -118,11 +149,12 @@ impl Delivery {
             .named(name)
             .filter(|it| it.settings.takes_dead_letters)
             .map(|it| it.name.clone());
-        if (copies_records
+        // The other letters only take the timestamp of their job, and can do without it.
+        let needs_records = copies_records
             || letter_topic.is_some()
-            || topic.is_some_and(|it| it.settings.compaction.is_some()))
-            && let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back())
-        {
+            || topic.is_some_and(|it| it.settings.compaction.is_some());
+        'read: {
+            let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back()) else { break 'read };
             let (source, wanted, notes) = (queue.clone(), dead.clone(), notes.clone());
             let build = move |record: &Record<'_>| {
                 let (&offset, &death) = wanted.get_key_value(&record.offset.0)?;
@@ -131,13 +163,20 @@ impl Delivery {
                     return Some((offset, None));
                 }
                 let letter = copies::renewed(record, timestamp, |job| {
-                    let job = if copies_records { job } else { &empty };
-                    letter::build(&source, offset, death, notes.get(&offset), job, "", path)
+                    let job = Job {
+                        copy: if copies_records { *job } else { empty },
+                        time: Some(record.timestamp),
+                        path,
+                    };
+                    letter::build(&source, offset, death, notes.get(&offset), job, "")
                 });
                 Some((offset, Some(letter)))
             };
             let request = copies::step(first..last + 1, Isolation::Uncommitted);
-            let page = self.reader.read(queue.log(), request, build).await?;
+            let page = match self.reader.read(queue.log(), request, build).await {
+                Err(_) if !needs_records => break 'read,
+                page => page?,
+            };
             dead.split_off(&page.unreadable.as_ref().map_or(page.next, |it| it.offsets.end).0);
             if let Some(unreadable) = page.unreadable.filter(|_| copies_records)
                 && let Some((offset, _)) = dead.range(page.next.0..).next()
@@ -166,8 +205,8 @@ impl Delivery {
             let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
             let remark = if *offset >= decoded.start.max(decoded.end) { &*remark } else { "" };
             let without_copy = || {
-                (!is_gap)
-                    .then(|| letter::build(queue, *offset, *death, notes.get(offset), &empty, remark, None))
+                let job = Job { copy: empty, ..Job::default() };
+                (!is_gap).then(|| letter::build(queue, *offset, *death, notes.get(offset), job, remark))
             };
             Some(PendingRecord { due: timestamp, batch: found.remove(offset).unwrap_or_else(without_copy)? })
         });

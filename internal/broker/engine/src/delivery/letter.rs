@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use ottla_coordinator::share::Cause;
-use ottla_records::{NewHeader, NewRecord, Record, RecordBatch, TimestampMs};
+use ottla_records::{NewHeader, NewRecord, Record, RecordBatch, TimestampMs, TopicId};
 use serde_json::{Value, json};
 
 use super::copies;
@@ -33,6 +33,20 @@ pub struct Letter {
     /// The parts of the worker's [`FailureNote`].
     error: Option<String>,
     output: Option<String>,
+    /// The id of the job's topic, and the job's timestamp. They identify the job of a letter without a copy.
+    pub(super) source_id: Option<TopicId>,
+    pub(super) job_time: Option<TimestampMs>,
+}
+
+/// The observations of a failed job's record.
+#[derive(Default)]
+pub(super) struct Job<'a> {
+    /// The key, the value and the headers for the letter, and the letter's own timestamp.
+    pub(super) copy: NewRecord<'a>,
+    /// `None` if the record is unreadable.
+    pub(super) time: Option<TimestampMs>,
+    /// See [`path`].
+    pub(super) path: Option<String>,
 }
 
 /// A letter in a partition, as HTTP and the command line show it.
@@ -67,19 +81,20 @@ impl Letter {
             preview: record.value.map(shown),
             error: header(record, "error").map(shown),
             output: header(record, "output").map(|it| beginning(it, SHOWN_OUTPUT_BYTES)),
+            source_id: number(record, "topic.id"),
+            job_time: number(record, "timestamp").map(TimestampMs),
         })
     }
 }
 
-/// A batch with the letter for the job at an offset of a queue. `remark` ends the letter's message. `path` is the job's [`path`].
+/// A batch with the letter for the job at an offset of a queue. `remark` ends the letter's message.
 pub(super) fn build(
     queue: &Queue,
     offset: i64,
     (cause, deliveries): (Cause, u16),
     note: Option<&FailureNote>,
-    job: &NewRecord<'_>,
+    Job { copy, time, path }: Job<'_>,
     remark: &str,
-    path: Option<String>,
 ) -> Bytes {
     let message = match cause {
         Cause::Rejected => "Offset rejected by client.",
@@ -94,9 +109,29 @@ pub(super) fn build(
         ("message", [message, remark].concat()),
     ];
     let FailureNote { error, output, .. } = note.cloned().unwrap_or_default();
-    let optional = [("error", error), ("output", output), ("path", path)];
+    let is_empty = copy.key.is_none()
+        && copy.value.is_none()
+        && copy.headers.iter().all(|it| it.key.starts_with(PREFIX));
+    let optional = [
+        ("error", error),
+        ("output", output),
+        ("path", path),
+        ("topic.id", is_empty.then(|| queue.key.partition.topic.to_string())),
+        ("timestamp", time.filter(|_| is_empty).map(|it| it.0.to_string())),
+    ];
     let texts = texts.into_iter().chain(optional.into_iter().filter_map(|(name, text)| Some((name, text?))));
-    with_letter_headers(job, &Vec::from_iter(texts.map(|(name, text)| ([PREFIX, name].concat(), text))))
+    with_letter_headers(&copy, texts)
+}
+
+/// A batch with the letter for records that a schedule cannot read. It belongs to no group.
+pub(super) fn of_schedule(topic: &str, partition: i32, offset: i64, why: String, now: TimestampMs) -> Bytes {
+    let texts = [
+        ("topic", topic.to_string()),
+        ("partition", partition.to_string()),
+        ("offset", offset.to_string()),
+        ("message", why),
+    ];
+    with_letter_headers(&NewRecord { timestamp: now, ..NewRecord::default() }, texts)
 }
 
 /// The dead-letter topics that a letter in `topic` has passed, with commas between them. `None` if the record is no letter.
@@ -115,11 +150,15 @@ pub(super) fn copied_topic(batch: &Bytes) -> Option<String> {
 
 /// A batch with the job of which a letter has a copy.
 pub(super) fn copied_job(letter: &Record<'_>, timestamp: TimestampMs) -> Bytes {
-    copies::renewed(letter, timestamp, |record| with_letter_headers(record, &[]))
+    copies::renewed(letter, timestamp, |record| with_letter_headers(record, []))
 }
 
 /// Replaces the headers whose names have the [`PREFIX`].
-fn with_letter_headers(record: &NewRecord<'_>, texts: &[(String, String)]) -> Bytes {
+fn with_letter_headers(
+    record: &NewRecord<'_>,
+    texts: impl IntoIterator<Item = (&'static str, String)>,
+) -> Bytes {
+    let texts = Vec::from_iter(texts.into_iter().map(|(name, text)| ([PREFIX, name].concat(), text)));
     let own = record.headers.iter().filter(|it| !it.key.starts_with(PREFIX)).copied();
     let added = texts.iter().map(|(key, text)| NewHeader { key, value: Some(text.as_bytes()) });
     copies::batch_of(&NewRecord { headers: &Vec::from_iter(own.chain(added)), ..*record })

@@ -3,7 +3,8 @@
 //! ```text
 //! a failed job in a queue ── dead_letters ──┐
 //!                                           ├─► pending records in the database ── append ──► the target topic
-//! a topic with a schedule ── schedules ─────┘
+//! a topic with a schedule ── schedules ─────┤
+//! a dead letter's job ────── resend ────────┘
 //! ```
 //!
 //! | module | contents |
@@ -65,6 +66,7 @@ impl Delivery {
         let _ = self.measure_routes().await;
         tokio::join!(
             as_own_holder(self.write_dead_letters()),
+            as_own_holder(self.resume_dead_records()),
             as_own_holder(self.read_schedules(watcher)),
             as_own_holder(self.append_pending(appender))
         );

@@ -86,7 +86,11 @@ impl Delivery {
         let bytes_max =
             self.writer.batch_bytes_max(&due.topic).min(due.topic.settings.max_message_bytes as usize);
         let mut records = store.pending_records(route, due.until, bytes.min(bytes_max)).await?;
-        records.truncate(self.permitted(route, &records));
+        let permitted = self.permitted(route, &records);
+        if permitted < records.len() && self.move_denied_aside(route, &records).await? {
+            return Ok(None);
+        }
+        records.truncate(permitted);
         let log_end = due.log().bounds().high_watermark;
         let Some(first_due) = records.first().map(|it| it.1.due).filter(|_| log_end.0 >= 0) else {
             return Ok(None);

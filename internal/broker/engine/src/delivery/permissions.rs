@@ -1,9 +1,15 @@
 //! Checks that the owner of a route could itself do what the broker does for it. A route without an owner may do everything.
+//!
+//! A letter whose copy the owner may not read moves aside, to a route for the topic of its job. So it holds no other letter back.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use ottla_security::{CLUSTER, Operation, ResourceKind};
-use ottla_storage::{PendingRecord, Route, RouteSummary, StateStoreError};
+use ottla_storage::{
+    Destination, PendingRecord, QueueChange, Route, RouteRow, RouteSummary, StateStoreError,
+};
 
 use super::{context::Delivery, letter};
 use crate::{RouteOwner, live_settings::RouteKey, route_sources::source_name};
@@ -54,6 +60,60 @@ impl Delivery {
         }
     }
 
+    /// Moves those letters aside whose copy the owner may not read. Returns whether there were any.
+    pub(super) async fn move_denied_aside(
+        &self,
+        route: &Route,
+        records: &[(i64, PendingRecord)],
+    ) -> Result<bool, StateStoreError> {
+        let Some(owner) = self.owner_of(route).filter(|_| route.has_dead_letters()) else { return Ok(false) };
+        let (mut numbers, mut moved) = (Vec::new(), SortedMap::<_, Vec<_>>::new());
+        for (number, letter) in records {
+            if let Some(aside) = self.denied_source(&owner, letter).and_then(|it| self.aside(route, &it)) {
+                numbers.push(*number);
+                moved.entry(aside).or_default().push(letter.clone());
+            }
+        }
+        if numbers.is_empty() {
+            return Ok(false);
+        }
+        let mut changes = vec![QueueChange::Take(route.to_row(), numbers)];
+        changes.extend(moved.into_iter().map(|(aside, letters)| QueueChange::Add(aside, letters)));
+        self.env.storage.groups().change_queues(changes).await?;
+        self.waiting.changed.notify_one();
+        Ok(true)
+    }
+
+    /// The route for the denied letters of one topic. `None` if it is the given one. Only its partition differs, by a multiple of the
+    /// target's number of partitions. So it has the same owner, and leads to the same log.
+    fn aside(&self, route: &Route, source: &str) -> Option<RouteRow> {
+        let Destination::DeadLetters { topic, partition } = &route.destination else { return None };
+        let count = self.catalog.topics().named(topic)?.partitions.len() as i32;
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(source);
+        let turns = 1 + (hash % (i32::MAX / count - 1) as u64) as i32;
+        let aside = partition.max(&0) % count + turns * count;
+        (aside != *partition).then(|| RouteRow { partition: aside, ..route.to_row() })
+    }
+
+    /// The routes that the settings name, and whose writes nobody checks although the broker checks permissions.
+    pub(crate) fn unowned_routes(&self) -> Vec<RouteKey> {
+        if !self.controller.security.checks_permissions() {
+            return Vec::new();
+        }
+        let (settings, topics) = (&self.env.live_settings, self.catalog.topics());
+        let schedules = topics
+            .all()
+            .filter_map(|it| Some(RouteKey::of_schedule(&it.name, it.settings.schedule_target.as_ref()?)));
+        let letters = settings.groups_with_settings().into_iter().filter_map(|source| {
+            Some(RouteKey {
+                has_dead_letters: true,
+                target: settings.queue_settings(&source).dead_letters?,
+                source,
+            })
+        });
+        schedules.chain(letters).filter(|key| !settings.route_owners.read().contains_key(key)).collect()
+    }
+
     /// Notes which of these dead-letter routes wait at a letter whose copy their owner may not read.
     pub(super) async fn find_denied_copies(&self, routes: &[&RouteSummary]) -> Result<(), StateStoreError> {
         let mut denied = SortedMap::new();
@@ -69,7 +129,8 @@ impl Delivery {
                 _ => {
                     let first =
                         self.env.storage.groups().pending_records(route, TimestampMs(i64::MAX), 0).await?;
-                    first.first().and_then(|it| self.denied_source(&owner, &it.1))
+                    let source = first.first().and_then(|it| self.denied_source(&owner, &it.1));
+                    source.filter(|it| self.aside(route, it).is_none())
                 }
             };
             denied.extend(source.map(|source| (route.to_row(), (*first_due, source))));

@@ -1,18 +1,20 @@
 //! Lists the open dead letters of a group, and sends their jobs again or discards them.
 //!
-//! Only the leader of a partition handles its letters. It appends the jobs of a step before it moves the [mark](super::marks), so a
-//! failure can repeat one step, but loses no job.
+//! Only the leader of a partition handles its letters. One commit moves the [mark](super::marks) and stores the jobs of a step as
+//! pending records, and `outgoing.rs` appends them. So each job is sent once, even across a crash or a change of leaders.
 
 use std::{cmp::Reverse, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::{LeanSort, SortedMap, boxed};
+use ottla_lean::{LeanSort, SortedMap, SortedSet, boxed};
 use ottla_records::{Record, TimestampMs};
 use ottla_security::Operation;
-use ottla_storage::{AppendError, Log, ReadError, StateStoreError, Ticket};
+use ottla_storage::{
+    AppendError, Destination, Log, PendingRecord, QueueChange, ReadError, Route, RouteRow, StateStoreError,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     context::Delivery,
@@ -21,21 +23,26 @@ use super::{
     marks::Mark,
 };
 use crate::{
-    Followed, Reach, Topic, WriteError,
+    Followed, Topic, WriteError,
     queues::Progress,
     read::Isolation,
     records::{BatchAppender, Origin, Page, PageRequest, Unreadable},
+    route_sources::{Outgoing, retry_of},
 };
 
 /// How long a list searches among the letters of other groups.
 const LIST_PATIENCE: Duration = Duration::from_secs(1);
-/// A request sends no further letter after this time. It waits twice as long for other requests.
+/// A request sends no further letter after this time. It waits twice as long for other requests, and for its jobs to arrive.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a letter without a copy waits for the leader of its source.
 const LEADER_PATIENCE: Duration = Duration::from_millis(1500);
 /// The most letters in one step.
 const STEP_LETTERS: usize = 500;
-/// The most letters that a request can name. Each takes two commits.
+/// A step waits while the jobs of earlier ones take more bytes of the database.
+const PENDING_BYTES_MAX: u64 = 2 * copies::STEP_BYTES as u64;
+/// The least and the most time between two looks at those jobs.
+const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+/// The most letters that a request can name. Each takes a commit.
 const CHOSEN_MAX: usize = 100;
 /// How many offsets at the start of a partition tell its age. The first ones may have no record.
 const FIRST_OFFSETS: i64 = 16;
@@ -50,6 +57,10 @@ pub enum ResendError {
     NoSource,
     #[error("other requests are sending dead letters; try again")]
     Busy,
+    #[error(
+        "earlier jobs still wait in the broker until their topic takes them; see `ottla doctor`, and try again"
+    )]
+    Delayed,
     /// The user may not read the letters, or write to the source of one.
     #[error("{0}")]
     Denied(String),
@@ -108,6 +119,20 @@ pub struct Resend<'a> {
     /// The topics that the group reads, each with the partition that it has begun first. A forged letter must not make the user write
     /// to any other topic.
     sources: SortedMap<Arc<str>, Progress>,
+    /// The routes of its jobs.
+    routes: SortedSet<RouteRow>,
+}
+
+/// The outcome of some letters, before its commit.
+#[derive(Default)]
+struct Step {
+    /// The offset behind them.
+    end: i64,
+    jobs: SortedMap<RouteRow, Vec<PendingRecord>>,
+    discarded: usize,
+    skipped: usize,
+    /// Why the letter at `end` stays open.
+    failure: Option<ResendError>,
 }
 
 /// Finds the group's dead-letter topic and the topics that it reads. [`Resend::run`] then handles the letters.
@@ -129,7 +154,8 @@ pub async fn prepare_letters<'a>(
     }
     progress.lean_sort_by_key(|it| it.since.map(Reverse));
     let sources = progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect();
-    Ok(Resend { sent: 0, discarded: 0, skipped: 0, topic, delivery, group, check, choice, sources })
+    let routes = SortedSet::new();
+    Ok(Resend { sent: 0, discarded: 0, skipped: 0, topic, delivery, group, check, choice, sources, routes })
 }
 
 impl Delivery {
@@ -213,8 +239,13 @@ impl Delivery {
         let Some((produced_at, job)) = self.find(log, offset..offset + 1, copy).await? else {
             return Ok(None);
         };
-        // A topic that was created again after the letter has an unrelated record at this offset. If the group cannot rule that out,
-        // timestamps tell the topic's age. The first records count too, because the clock of the job's producer may be ahead.
+        // A topic that was created again after the letter has an unrelated record at this offset. But a mirror or an undelete gives
+        // the topic a new id too, and keeps the timestamps.
+        if let Some(id) = letter.source_id {
+            return Ok((id == source.topic.id || letter.job_time == Some(produced_at)).then_some(job));
+        }
+        // The letters of Apache Kafka and of release 0.5 have no id. If the group cannot rule out a new topic, timestamps tell the
+        // topic's age. The first records count too, because the clock of the job's producer may be ahead.
         let first = start..start.saturating_add(FIRST_OFFSETS).min(offset);
         let predates_letter = source.since.is_some_and(|it| it <= time)
             || produced_at <= time
@@ -242,35 +273,15 @@ impl Delivery {
 }
 
 impl Resend<'_> {
-    /// Handles the chosen letters that exist now. Returns whether some are left for another request.
+    /// Handles the chosen letters that exist now. Returns whether some are left for another request. It no longer uses the appender.
     #[boxed(?Send)]
-    pub async fn run(&mut self, appender: &BatchAppender) -> Result<bool, ResendError> {
-        let delivery = self.delivery;
-        let _turn = timeout(2 * PATIENCE, delivery.resending.lock()).await.map_err(|_| ResendError::Busy)?;
-        let deadline = Instant::now() + PATIENCE;
-        for mut mark in delivery.marks(self.group, &self.topic).await? {
-            if !mark.offsets.is_empty() {
-                // If no mark can be stored, each attempt would send the same records.
-                self.store(&mark).await?;
-            }
-            if let Some(chosen) = self.choice.letters.clone() {
-                let partition = mark.partition;
-                for (_, offset) in chosen.into_iter().filter(|it| it.0 == partition) {
-                    self.handle_one(appender, &mut mark, offset).await?;
-                }
-                continue;
-            }
-            while !mark.offsets.is_empty() {
-                if Instant::now() > deadline {
-                    return Ok(true);
-                }
-                let (end, failure) = self.step(appender, &mark, deadline).await?;
-                mark.advance(end);
-                self.store(&mark).await?;
-                failure.map_or(Ok(()), Err)?;
-            }
+    pub async fn run(&mut self, _appender: &BatchAppender) -> Result<bool, ResendError> {
+        let outcome = self.handle_letters().await;
+        if !matches!(outcome, Err(ResendError::Delayed)) {
+            // The jobs are durable. If their topic does not take them now, a condition says why.
+            let _ = self.await_jobs(0).await;
         }
-        Ok(false)
+        outcome
     }
 
     /// The number of letters that are no longer open.
@@ -278,102 +289,151 @@ impl Resend<'_> {
         self.sent + self.discarded + self.skipped
     }
 
+    async fn handle_letters(&mut self) -> Result<bool, ResendError> {
+        let delivery = self.delivery;
+        let _turn = timeout(2 * PATIENCE, delivery.resending.lock()).await.map_err(|_| ResendError::Busy)?;
+        let deadline = Instant::now() + PATIENCE;
+        for mut mark in delivery.marks(self.group, &self.topic).await? {
+            if let Some(chosen) = self.choice.letters.clone() {
+                let partition = mark.partition;
+                for (_, offset) in chosen.into_iter().filter(|it| it.0 == partition) {
+                    self.handle_one(&mut mark, offset).await?;
+                }
+                continue;
+            }
+            while !mark.offsets.is_empty() {
+                if Instant::now() > deadline {
+                    return Ok(true);
+                }
+                let step = self.step(&mark, deadline).await?;
+                mark.advance(step.end);
+                self.commit(&mut mark, step).await?;
+            }
+        }
+        Ok(false)
+    }
+
     /// Does nothing if no open letter of the group has this offset.
-    async fn handle_one(
-        &mut self,
-        appender: &BatchAppender,
-        mark: &mut Mark,
-        offset: i64,
-    ) -> Result<(), ResendError> {
+    async fn handle_one(&mut self, mark: &mut Mark, offset: i64) -> Result<(), ResendError> {
         if !mark.is_open(offset) {
             return Ok(());
         }
-        let (mut after, handled_before) = (mark.clone(), self.handled());
-        after.add(offset);
-        if !after.fits() {
+        let step = self.step(&mark.only(offset), Instant::now()).await?;
+        if step.jobs.is_empty() && step.discarded + step.skipped == 0 {
+            return step.failure.map_or(Ok(()), Err);
+        }
+        mark.add(offset);
+        if !mark.fits() {
             return Err(ResendError::TooScattered);
         }
-        let alone = Mark { offsets: offset..offset + 1, handled: Vec::new(), ..*mark };
-        let (_, failure) = self.step(appender, &alone, Instant::now()).await?;
-        if self.handled() > handled_before {
-            *mark = after;
-            self.store(mark).await?;
-        }
-        failure.map_or(Ok(()), Err)
+        self.commit(mark, step).await
     }
 
-    /// Handles the first open letters, until one fails or the deadline has passed. Returns the offset behind the handled ones, and
-    /// the failure.
-    async fn step(
-        &mut self,
-        appender: &BatchAppender,
-        mark: &Mark,
-        deadline: Instant,
-    ) -> Result<(i64, Option<ResendError>), ResendError> {
-        let copy_time = (!self.choice.discards).then(|| self.delivery.env.clock.wall());
+    /// Prepares the first open letters, until one fails or the deadline has passed. It changes nothing.
+    async fn step(&self, mark: &Mark, deadline: Instant) -> Result<Step, ResendError> {
+        let now = self.delivery.env.clock.wall();
+        let copy_time = (!self.choice.discards).then_some(now);
         let page =
             match self.delivery.read_letters(self.group, &self.topic, mark, STEP_LETTERS, copy_time).await {
                 // Nothing else gets past a letter that the broker cannot read.
                 Err(ResendError::Unreadable(it)) if self.choice.discards => {
-                    self.discarded += 1;
-                    return Ok((it.offsets.end.0, None));
+                    return Ok(Step { end: it.offsets.end.0, discarded: 1, ..Step::default() });
                 }
                 page => page?,
             };
+        let mut step = Step { end: page.next.0, ..Step::default() };
         if self.choice.discards {
-            self.discarded += page.items.len();
-            return Ok((page.next.0, None));
+            return Ok(Step { discarded: page.items.len(), ..step });
         }
         for source in page.items.iter().filter_map(|(letter, _)| self.source_of(letter)) {
             (self.check)(Operation::Write, &source.topic.name).map_err(ResendError::Denied)?;
         }
-        let (mut tickets, mut followed, mut end, mut failure) =
-            (Vec::new(), Followed::default(), page.next.0, None);
-        for (letter, copy) in page.items {
-            if !tickets.is_empty() && Instant::now() > deadline {
-                end = letter.offset;
-                break;
+        let (source, mut followed, mut bytes) =
+            (retry_of(self.topic.partitions[mark.partition].id()), Followed::default(), 0);
+        for (index, (letter, copy)) in page.items.into_iter().enumerate() {
+            if index > 0 && (bytes > copies::STEP_BYTES || Instant::now() > deadline) {
+                return Ok(Step { end: letter.offset, ..step });
             }
-            match self.send(appender, &letter, copy, &mut followed).await {
-                Ok(ticket) => tickets.push(ticket),
-                Err(error) => {
-                    (end, failure) = (letter.offset, Some(error));
-                    break;
+            match self.job_of(&letter, copy, &mut followed).await {
+                Ok(Some((destination, batch))) => {
+                    bytes += batch.len();
+                    let route = Route { source: source.clone(), destination };
+                    step.jobs.entry(route.to_row()).or_default().push(PendingRecord { due: now, batch });
                 }
+                Ok(None) => step.skipped += 1,
+                Err(error) => return Ok(Step { end: letter.offset, failure: Some(error), ..step }),
             }
         }
-        for ticket in tickets {
-            match ticket {
-                Some(ticket) => self.sent += ticket.await.map(|_| 1)?,
-                None => self.skipped += 1,
-            }
-        }
-        Ok((end, failure))
+        Ok(step)
     }
 
-    /// Begins to append the job of a letter. `None` if the letter is skipped.
-    async fn send(
+    /// The job of a letter, if its topic takes it. `None` if the letter is skipped.
+    async fn job_of(
         &self,
-        appender: &BatchAppender,
         letter: &Letter,
         mut job: Option<Bytes>,
         followed: &mut Followed,
-    ) -> Result<Option<Ticket>, ResendError> {
+    ) -> Result<Option<(Destination, Bytes)>, ResendError> {
         let Some(source) = self.source_of(letter) else { return Ok(None) };
         if job.is_none() {
             job = self.delivery.original(letter, source, followed).await?;
         }
         let Some(job) = job else { return Ok(None) };
         let partition = letter.source_partition as i32;
-        match appender.write(&source.topic, partition, &job, Origin::Resent, Reach::Anywhere).await {
+        match self.delivery.writer.prepare(&source.topic, partition, &job, Origin::Resent).await.map(drop) {
+            Ok(()) => Ok(Some((Destination::Scheduled { topic: source.topic.name.clone(), partition }, job))),
             Err(error) if error.is_about_records() => {
                 let why = format!("offset {}: {error}", letter.offset);
                 // No condition: the letter stays in its topic, and the answer tells the user that it was skipped.
                 self.delivery.env.notices.failed("sending a dead letter again", &why);
                 Ok(None)
             }
-            ticket => Ok(Some(ticket?)),
+            Err(error) => Err(error.into()),
         }
+    }
+
+    /// Stores the jobs of a step together with the mark that has passed their letters. Then it returns the step's failure.
+    async fn commit(&mut self, mark: &mut Mark, step: Step) -> Result<(), ResendError> {
+        self.routes.extend(step.jobs.keys().cloned());
+        self.await_jobs(PENDING_BYTES_MAX).await?;
+        let sent: usize = step.jobs.values().map(Vec::len).sum();
+        let adds = step.jobs.into_iter().map(|(route, jobs)| QueueChange::Add(route, jobs)).collect();
+        match self.delivery.store_mark(self.group, &self.topic, mark, adds).await {
+            // Another leader or an operator has moved the mark.
+            Err(StateStoreError::Refused(_)) if self.is_outdated(mark).await? => {
+                return Err(ResendError::Busy);
+            }
+            stored => stored?,
+        }
+        self.delivery.waiting.changed.notify_one();
+        self.sent += sent;
+        self.discarded += step.discarded;
+        self.skipped += step.skipped;
+        step.failure.map_or(Ok(()), Err)
+    }
+
+    async fn is_outdated(&self, mark: &Mark) -> Result<bool, StateStoreError> {
+        let marks = self.delivery.marks(self.group, &self.topic).await?;
+        Ok(!marks.iter().any(|it| it.partition == mark.partition && it.stored == mark.stored))
+    }
+
+    /// Waits until the routes of this request have at most this many bytes.
+    async fn await_jobs(&self, bytes_max: u64) -> Result<(), ResendError> {
+        let (deadline, mut interval) = (Instant::now() + 2 * PATIENCE, POLL_INTERVALS.0);
+        let is_own = |route: &Route| {
+            self.routes.contains(&Outgoing::of(route).map_or_else(|| route.to_row(), |it| it.origin.to_row()))
+        };
+        while !self.routes.is_empty() {
+            let routes = self.delivery.env.storage.groups().routes().await?;
+            if routes.iter().filter(|it| is_own(&it.route)).map(|it| it.bytes).sum::<u64>() <= bytes_max {
+                break;
+            } else if Instant::now() > deadline {
+                return Err(ResendError::Delayed);
+            }
+            sleep(interval).await;
+            interval = (2 * interval).min(POLL_INTERVALS.1);
+        }
+        Ok(())
     }
 
     /// `None` if the group does not read the letter's source, or if that topic is read-only.
@@ -382,9 +442,5 @@ impl Resend<'_> {
             .get(&*letter.source_topic)
             .filter(|it| letter.source_partition < it.topic.partitions.len())
             .filter(|it| !it.topic.is_view() && !it.topic.is_internal)
-    }
-
-    async fn store(&self, mark: &Mark) -> Result<(), StateStoreError> {
-        self.delivery.store_mark(self.group, &self.topic, mark).await
     }
 }

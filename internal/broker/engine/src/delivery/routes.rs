@@ -14,7 +14,10 @@ use ottla_records::{RecordBatch, TimestampMs};
 use ottla_storage::{Destination, QueueChange, Route, RouteSummary, StateStoreError};
 
 use super::{context::Delivery, copies::STEP_BYTES};
-use crate::{Topic, route_sources::Outgoing};
+use crate::{
+    Topic,
+    route_sources::{Outgoing, is_retry},
+};
 
 /// The pending records of one kind that wait for a topic, in the whole cluster.
 #[derive(Debug)]
@@ -78,7 +81,8 @@ impl Delivery {
         let topic = self.catalog.topics().named(name).cloned();
         let target = topic.as_ref().map(|topic| Target {
             refusal: topic.check_takes_records().err().map(|error| error.to_string()),
-            has_schedule: topic.settings.schedule_target.is_some(),
+            // A retry cannot circle, because each one needs a request.
+            has_schedule: topic.settings.schedule_target.is_some() && !is_retry(route),
             takes_dead_letters: topic.settings.takes_dead_letters,
         });
         obstacle(name, target, has_dead_letters, &self.env.settings().queues.dead_letter_prefix)

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     DeletionProtected,
-    route_sources::{detached, is_outgoing, source_name},
+    route_sources::{detached, is_outgoing, is_retry, source_name},
 };
 
 /// A call searches for this long, and then returns a cursor. It also waits this long for its turn.
@@ -166,6 +166,7 @@ impl Delivery {
             route.topic().is_some()
                 && !route.has_dead_letters()
                 && !is_outgoing(route)
+                && !is_retry(route)
                 && source_name(route) == source
         });
         Ok(routes)

@@ -6,11 +6,12 @@ use std::{sync::Arc, time::Duration};
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Offset, Record};
 use ottla_storage::{
-    Log, PendingRecord, QueueChange, ReadError, ShareKey, ShareRow, StateStoreError, conditions::Case,
+    Destination, Log, PendingRecord, QueueChange, ReadError, Route, ShareKey, ShareRow, StateStoreError,
+    conditions::Case,
 };
 use tokio::time::sleep;
 
-use super::{context::Delivery, copies};
+use super::{context::Delivery, copies, letter};
 use crate::{
     Topic,
     failures::SKIPPED_RECORDS,
@@ -24,8 +25,8 @@ use crate::{
 /// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
-/// The broker reports an oversized record for this long after its last attempt to read it.
-const REPORT_LIFETIME: Duration = Duration::from_secs(10);
+/// The longest name of a topic.
+const NAME_BYTES_MAX: usize = 249;
 const READING: &str = "reading scheduled records";
 
 /// A partition with scheduled records that this broker leads.
@@ -193,15 +194,20 @@ impl Delivery {
         };
         // Producers cannot write such records to a topic with a schedule, but the topic may have had them before.
         let next = unreadable.offsets.end;
-        if unreadable.is_too_large() {
-            let text = format!(
-                "partition {partition} waits: {unreadable}. To give it up, delete the records before offset {next}"
-            );
-            self.note_oversized(&source.topic.name, 0, text, REPORT_LIFETIME);
-            return Ok(None);
-        }
+        // Their letter is stored in the commit that passes them. It waits until somebody creates its topic.
+        let topic = letter_topic(&self.env.settings().queues.dead_letter_prefix, &source.topic.name);
         let why = format!("the schedule has skipped to offset {next}: {unreadable}");
-        self.env.conditions.raise(&SKIPPED_RECORDS, Case::of_log(&source.log().name(), &why));
-        Ok(Some((next, Vec::new())))
+        let detail = format!("{why}. It writes a dead letter to {topic}");
+        self.env.conditions.raise(&SKIPPED_RECORDS, Case::of_log(&source.log().name(), &detail));
+        let batch = letter::of_schedule(&source.topic.name, partition, unreadable.offsets.start.0, why, now);
+        let route =
+            Route { source: Arc::default(), destination: Destination::DeadLetters { topic, partition } };
+        Ok(Some((next, vec![QueueChange::Add(route.to_row(), vec![PendingRecord { due: now, batch }])])))
     }
+}
+
+/// The dead-letter topic of a schedule. It must differ from the source, and have a valid name.
+fn letter_topic(prefix: &str, source: &str) -> Arc<str> {
+    let name = [if prefix.is_empty() { "dlq." } else { prefix }, source].concat();
+    name[..name.floor_char_boundary(NAME_BYTES_MAX)].into()
 }

@@ -46,7 +46,7 @@ const SEQUELS: [(&[&str], Sequel, &[&str]); 12] = [
 ];
 
 /// A broker that has restarted finds these faults again by itself. It finds the others only when the same work fails again.
-const FOUND_AFTER_START: [&str; 36] = [
+const FOUND_AFTER_START: [&str; 37] = [
     "acl-denies-all",
     "acl-never-matches",
     "backup-almost-full",
@@ -76,6 +76,7 @@ const FOUND_AFTER_START: [&str; 36] = [
     "queue-space",
     "records-at-risk",
     "retention-paused",
+    "route-without-owner",
     "schedule-blocked",
     "secured-data-open",
     "takeover-unconfirmed",

@@ -185,7 +185,7 @@ fn to_error(broker: &Broker, error: ResendError) -> Error {
             Error::new(StatusCode::CONFLICT, error)
         }
         ResendError::Denied(_) => Error::forbidden(error),
-        ResendError::Busy | ResendError::Store(_) => Error::unavailable(error),
+        ResendError::Busy | ResendError::Delayed | ResendError::Store(_) => Error::unavailable(error),
         ResendError::NoLeader { ref topic, partition } => {
             let Error { status, message, .. } = Peers::of(broker).not_leader(topic, partition);
             Error::new(status, format!("{error}, and {message}"))

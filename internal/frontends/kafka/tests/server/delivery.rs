@@ -103,6 +103,27 @@ fn an_interrupted_append_happens_once() {
 }
 
 #[test]
+fn a_start_writes_the_letter_that_a_stop_has_left_unwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    let topic = create(&mut client, "t", 1);
+    create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    configure(&mut client, &[("errors.deadletterqueue.topic.name", "dlq.t")]);
+    produce(&mut client, 9, &topic, 0, &batch(&["bad"]));
+    let mut member = Member::join(&broker, "m", &topic);
+    assert_eq!(member.take(1), [(0, 0, 1)]);
+    broker.storage().simulate_full_disk(true);
+    assert!(eventually(|| broker.storage().metrics().is_disk_full));
+    assert_eq!(member.answer(&[(0..=0, REJECT)]), ErrorCode::NONE);
+    assert_eq!(progress(&mut client), [(0, 1)]);
+    drop((member, client, broker));
+
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    assert_eq!(records(&mut broker.client(), "dlq.t", 1), ["t 0 0 q 1 Offset rejected by client."]);
+}
+
+#[test]
 fn a_letter_never_returns_to_a_topic_that_it_has_passed() {
     for (names, copies) in [(&["dlq.a"][..], "true"), (&["dlq.a", "dlq.b", "dlq.c"], "false")] {
         let broker = TestBroker::start(&[]);

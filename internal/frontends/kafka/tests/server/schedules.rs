@@ -241,17 +241,21 @@ fn a_compressed_record_of_the_default_size_passes_with_the_smallest_budget_and_g
 }
 
 #[test]
-fn an_earlier_batch_that_needs_too_much_memory_is_reported_until_its_topic_is_deleted() {
+fn earlier_records_that_are_too_large_or_invalid_become_dead_letters_and_stop_no_other() {
     let broker = TestBroker::start(&["memory.budget=32MiB"]);
     let mut client = broker.client();
     let (later, _) = (create(&mut client, "later", 1), create(&mut client, "now", 1));
-    produce(&mut client, 9, &later, 0, &zstd(&"x".repeat(17 << 20)));
+    for batch in [zstd(&"x".repeat(17 << 20)), undecodable(), batch(&["good"])] {
+        assert_eq!(produce(&mut client, 9, &later, 0, &batch).error_code, ErrorCode::NONE);
+    }
     set_target(&mut client, "now");
-    assert!(eventually(|| !broker.measured("queue-oversized").is_empty()));
-    let case = broker.measured("queue-oversized").remove(0);
-    assert!(case.starts_with("later: partition 0 waits") && case.ends_with("offset 1"), "{case}");
-    client.call(4, &DeleteTopicsRequest { topic_names: vec!["later".into()], ..Default::default() });
-    assert_eq!(broker.measured("queue-oversized"), [""; 0]);
+    assert_eq!(records(&mut client, "now", 1), ["good"]);
+    let blocked = ["dlq.later: the topic does not exist; records that wait: 2"];
+    assert!(eventually(|| broker.measured("dead-letters-blocked") == blocked));
+    create_with(&mut client, "dlq.later", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    let letters = records(&mut client, "dlq.later", 2);
+    assert!(letters[0].starts_with("later 0 0 ") && letters[0].contains("memory.budget"), "{letters:?}");
+    assert!(letters[1].starts_with("later 0 1 the schedule has skipped to offset 2"), "{letters:?}");
 }
 
 #[test]

@@ -195,7 +195,10 @@ pub fn records(client: &mut TestClient, topic: &str, count: usize) -> Vec<String
         for batch in Batches::new(bytes).map(Result::unwrap) {
             let batch = RecordBatch::parse(recompress(&batch, Compression::None, 1 << 30).unwrap()).unwrap();
             for record in batch.records().unwrap().map(Result::unwrap) {
-                let parts = record.value.into_iter().chain(record.headers.filter_map(|it| it.value));
+                // These differ from run to run.
+                let identity: [&[u8]; 2] = [b"__dlq.errors.topic.id", b"__dlq.errors.timestamp"];
+                let headers = record.headers.filter(|it| !identity.contains(&it.key));
+                let parts = record.value.into_iter().chain(headers.filter_map(|it| it.value));
                 found.push(Vec::from_iter(parts.map(String::from_utf8_lossy)).join(" "));
             }
         }

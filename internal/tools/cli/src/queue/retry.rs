@@ -128,9 +128,9 @@ async fn handle(
         match outcome {
             Ok(()) => Failure::new(Exit::Unreachable, "a partition of the dead-letter topic has no leader")
                 .hint("Run the command again. It handles only the remaining letters."),
-            Err(failure) if failure.exit == Exit::Unreachable && !discards => failure.hint(
-                "Run the command again for the remaining letters. If the broker has crashed, its last jobs may then run twice.",
-            ),
+            Err(failure) if failure.exit == Exit::Unreachable => {
+                failure.hint("Run the command again. It handles only the remaining letters.")
+            }
             Err(failure) => failure,
         }
     } else if count < letters.len() {

@@ -1,8 +1,11 @@
 //! The broker writes scheduled records and dead letters with the permissions of the user who has set up their route.
 
-use ottla_engine::rules::{
-    Operation::{AlterConfigs, Create, Read, Write},
-    ResourceKind::{Group, Topic},
+use ottla_engine::{
+    rules::{
+        Operation::{AlterConfigs, Create, Read, Write},
+        ResourceKind::{Group, Topic},
+    },
+    settings::{SettingChange, SettingChanges},
 };
 use ottla_protocol::{
     ErrorCode,
@@ -46,10 +49,14 @@ impl UserSessions {
     }
 
     fn reject_a_job(&mut self) {
-        let topic = &create(&mut self.admin, "jobs", 1);
+        self.reject_in("jobs", "secret");
+    }
+
+    fn reject_in(&mut self, name: &'static str, value: &str) {
+        let topic = &create(&mut self.admin, name, 1);
         configure(&mut self.admin, &[]);
-        produce(&mut self.admin, 9, topic, 0, &batch(&["secret"]));
-        let mut member = Member::join_through(client(&self.broker, "admin"), "m", topic);
+        produce(&mut self.admin, 9, topic, 0, &batch(&[value]));
+        let mut member = Member::join_through(client(&self.broker, "admin"), name, topic);
         assert_eq!(member.take(1), [(0, 0, 1)]);
         assert_eq!(member.answer(&[(0..=0, REJECT)]), ErrorCode::NONE);
     }
@@ -112,4 +119,44 @@ fn an_automatic_dead_letter_topic_needs_an_owner_who_may_create_it() {
     assert!(sessions.broker.broker().topics().named("dlq.a").is_none());
     sessions.grant(&needs);
     assert_eq!(records(&mut sessions.admin, "dlq.a", 1), ["jobs 0 0 q 1 Offset rejected by client."]);
+}
+
+#[test]
+fn a_forbidden_copy_holds_no_other_letter_back() {
+    let mut sessions = UserSessions::new();
+    create_with(&mut sessions.admin, "dlq.a", 1, TAKES_LETTERS);
+    let needs =
+        [(AlterConfigs, Group, "q"), (Write, Topic, "dlq.a"), (Read, Topic, "open"), (Read, Topic, "jobs")];
+    sessions.grant(&needs[..3]);
+    configure(&mut sessions.alice, &[(LETTERS, "dlq.a"), (COPIES, "true")]);
+    sessions.reject_a_job();
+    sessions.await_denial("dead-letters-blocked", "Read");
+    sessions.reject_in("open", "public");
+    let letters = ["public open", "secret jobs"].map(|it| format!("{it} 0 0 q 1 Offset rejected by client."));
+    assert_eq!(records(&mut sessions.admin, "dlq.a", 1), letters[..1]);
+    sessions.await_denial("dead-letters-blocked", "Read");
+    sessions.grant(&needs);
+    assert_eq!(records(&mut sessions.admin, "dlq.a", 2), letters);
+}
+
+#[test]
+fn routes_without_an_owner_are_named_until_a_user_sets_them_again() {
+    let mut sessions = UserSessions::new();
+    create(&mut sessions.admin, "later", 1);
+    let change =
+        |name: &str, value: &str| SettingChanges::Some(vec![(name.into(), SettingChange::Set(value.into()))]);
+    let (controller, runtime) = (
+        sessions.broker.broker().controller(),
+        tokio::runtime::Builder::new_current_thread().enable_all().build(),
+    );
+    runtime.unwrap().block_on(async {
+        controller.alter_topic("later", change("schedule.target", "now"), false).await.unwrap();
+        controller.alter_group("q", change(LETTERS, "dlq.a"), false).await.unwrap();
+    });
+    let mut cases = sessions.broker.measured("route-without-owner");
+    cases.sort_unstable();
+    assert_eq!(cases, ["group q: it writes to dlq.a", "topic later: it writes to now"]);
+    assert_eq!(set(&mut sessions.admin, (2, "later"), "schedule.target", "now"), ErrorCode::NONE);
+    assert_eq!(set(&mut sessions.admin, GROUP, LETTERS, "dlq.a"), ErrorCode::NONE);
+    assert_eq!(sessions.broker.measured("route-without-owner"), [""; 0]);
 }

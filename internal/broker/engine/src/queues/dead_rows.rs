@@ -1,0 +1,43 @@
+//! Opens the queues whose rows have dead records, so that their letters need no worker.
+
+use std::sync::Arc;
+
+use ottla_lean::boxed;
+use ottla_storage::{ShareRow, StateStoreError};
+
+use super::{context::QueueError, share_groups::ShareGroups, table::Queues};
+use crate::share_rows;
+
+impl Queues {
+    /// Covers the partitions that this broker leads. Returns `false` if it may have missed a row.
+    #[boxed]
+    pub(crate) async fn open_with_dead_records(&self) -> bool {
+        self.try_all_rows().await.unwrap_or(false)
+    }
+
+    async fn try_all_rows(&self) -> Result<bool, StateStoreError> {
+        let store = self.context.env.storage.groups();
+        if store.shared_topics().await?.is_empty() {
+            return Ok(true);
+        }
+        let (mut groups, mut is_complete) = (ShareGroups::default(), true);
+        while let Some(group) = groups.next(store).await? {
+            for row in store.shares(&group, None).await? {
+                is_complete &= self.open_if_dead(&row).await.is_ok();
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// The table keeps the queue until its letters are stored.
+    async fn open_if_dead(&self, row: &ShareRow) -> Result<(), QueueError> {
+        let (env, at) = (&self.context.env, row.key.partition);
+        let Some(topic) = self.context.catalog.topics().with_id(at.topic).cloned() else { return Ok(()) };
+        if topic.partition(at.partition.0).is_some_and(|log| env.ownership.leads(log))
+            && share_rows::decode(row, &*env.clock).is_some_and(|it| it.has_dead_records())
+        {
+            self.open(&row.key.group, &topic, at.partition.0, &Arc::default())?.refresh().await?;
+        }
+        Ok(())
+    }
+}
