@@ -36,6 +36,49 @@ fn signals_reach_the_program_and_its_farewell_is_kept() {
 }
 
 #[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
+fn with_a_terminal_the_program_gets_the_signals_of_other_processes() {
+    let (_cluster, shell) = start();
+    let program = r#"for it in INT QUIT WINCH TSTP TTIN TTOU CONT; do
+        trap "echo $it; touch $it" $it; kill -$it $PPID; until [ -e $it ]; do sleep 0.1; done
+    done"#;
+    std::fs::write(shell.dir.path().join("program"), program).unwrap();
+    shell.check(
+        &format!("script -qec 'exec {PRODUCE} -- sh program' /dev/null; {CONSUME} | xargs"),
+        "INT QUIT WINCH TSTP TTIN TTOU CONT",
+    );
+}
+
+#[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
+fn ctrl_z_stops_the_command_until_the_shell_continues_it() {
+    let (_cluster, shell) = start();
+    let program = "mkfifo gate; touch up; read line <gate; echo $line";
+    let job = format!("set -m; {PRODUCE} -- sh program; echo $? >stopped; echo continued >gate & fg %1");
+    std::fs::write(shell.dir.path().join("program"), program).unwrap();
+    std::fs::write(shell.dir.path().join("job"), job).unwrap();
+    let keys = r"(eventually 'ls up'; printf '\032'; eventually 'ls stopped')";
+    shell.check(
+        &format!("{keys} | script -qec 'bash job' /dev/null >screen; kill -l $(cat stopped); {CONSUME}"),
+        "TSTP\ncontinued",
+    );
+}
+
+#[test]
+#[ignore = "needs root with mount namespaces: run .ci/check-ignored"]
+fn a_read_only_spool_is_sent_once_and_before_the_new_lines() {
+    let (cluster, shell) = start();
+    let outage = cluster.on_request(Filter::any(), Action::LoseRequest);
+    shell.run("echo old | ottla produce t --spool s --timeout 100ms");
+    outage.remove();
+    let input = format!("(echo new; eventually '{CONSUME} | grep new'; echo last)");
+    std::fs::write(shell.dir.path().join("inside"), format!("mount --bind -o ro s s && {PRODUCE} -q"))
+        .unwrap();
+    shell.check(&format!("{input} | unshare --mount sh inside >log 2>&1; {CONSUME}"), "old\nnew\nlast");
+    shell.check("grep -c 'the next start sends them again' log", "1");
+}
+
+#[test]
 fn no_failure_of_the_logging_stops_the_program() {
     let (_cluster, shell) = start();
     let warning = "ottla: warning: the lines go only to the standard output, [..]";

@@ -20,15 +20,14 @@ pub fn run_as_child_of_init() -> Option<ExitCode> {
     if process::id() != 1 {
         return None;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
-    runtime.and_then(|it| it.block_on(act_as_init())).ok().map(ExitCode::from)
+    act_as_init().ok().map(ExitCode::from)
 }
 
-async fn act_as_init() -> io::Result<u8> {
+fn act_as_init() -> io::Result<u8> {
     let mut signals = Signals::listen()?;
     let child = Pid::from_child(&own_program().args(env::args_os().skip(1)).spawn()?);
     loop {
-        let signal = signals.next().await;
+        let signal = signals.next();
         if signal != Signal::CHILD {
             let _ = kill_process(child, signal);
         }

@@ -1,11 +1,11 @@
 //! The signals that a command passes on to its child, and the one for the end of a child.
 
-use std::{fs, future::poll_fn, io, task::Poll};
+use std::{fs, io, mem, ptr};
 
 use rustix::process::Signal;
-use tokio::signal::unix::{self, SignalKind};
+use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 
-const PASSED_ON: [Signal; 8] = [
+const PASSED_ON: [Signal; 12] = [
     Signal::HUP,
     Signal::INT,
     Signal::QUIT,
@@ -14,52 +14,64 @@ const PASSED_ON: [Signal; 8] = [
     Signal::USR2,
     Signal::ALARM,
     Signal::WINCH,
+    Signal::TSTP,
+    Signal::TTIN,
+    Signal::TTOU,
+    Signal::CONT,
 ];
 /// A terminal sends these to the program itself. Many programs take a second Ctrl-C as an order to stop at once.
 const OF_TERMINALS: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
+/// A terminal sends these to the program too. The shell then waits until this process has stopped.
+const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
-pub struct Signals(Vec<(Signal, unix::Signal)>);
+pub struct Signals(SignalsInfo<WithRawSiginfo>);
 
 impl Signals {
     pub fn listen() -> io::Result<Self> {
         let ignored = ignored_signals();
         let wanted =
             PASSED_ON.into_iter().filter(|it| ignored >> (it.as_raw() - 1) & 1 == 0).chain([Signal::CHILD]);
-        wanted
-            .map(|it| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?)))
-            .collect::<io::Result<_>>()
-            .map(Self)
+        SignalsInfo::new(wanted.map(Signal::as_raw)).map(Self)
     }
 
-    pub async fn next(&mut self) -> Signal {
+    /// Waits for the end of a child, or for a signal that the child has not got itself.
+    pub fn next(&mut self) -> Signal {
         loop {
-            let signal = poll_fn(|context| {
-                let arrived = self
-                    .0
-                    .iter_mut()
-                    .find_map(|(signal, stream)| stream.poll_recv(context).is_ready().then_some(*signal));
-                arrived.map_or(Poll::Pending, Poll::Ready)
-            });
-            let signal = signal.await;
-            if !(OF_TERMINALS.contains(&signal) && is_in_foreground()) {
+            let Some(info) = self.0.forever().next() else { continue };
+            let Some(signal) = Signal::from_named_raw(info.si_signo) else { continue };
+            if STOPS.contains(&signal) && is_from_terminal(&info) {
+                take_default_action(signal);
+            } else if !(OF_TERMINALS.contains(&signal) && is_from_terminal(&info)) {
                 return signal;
             }
         }
     }
 }
 
-/// The leader of the process group can be outside this PID namespace. Its id is then 0, which rustix cannot return.
 #[cfg(target_os = "linux")]
-fn is_in_foreground() -> bool {
-    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields = Vec::from_iter(stat.rsplit(')').next().unwrap_or_default().split_ascii_whitespace());
-    matches!(fields[..], [_, _, group, _, _, foreground_group, ..] if group == foreground_group)
+fn is_from_terminal(info: &libc::siginfo_t) -> bool {
+    info.si_code == libc::SI_KERNEL
 }
 
+/// Other systems do not name the sender reliably, so this is a guess.
 #[cfg(not(target_os = "linux"))]
-fn is_in_foreground() -> bool {
+fn is_from_terminal(info: &libc::siginfo_t) -> bool {
     use rustix::{process::getpgrp, termios::tcgetpgrp};
-    [tcgetpgrp(io::stdin()), tcgetpgrp(io::stderr())].contains(&Ok(getpgrp()))
+    let groups = [tcgetpgrp(io::stdin()), tcgetpgrp(io::stderr())];
+    let is_for_background = [libc::SIGTTIN, libc::SIGTTOU].contains(&info.si_signo);
+    groups.into_iter().flatten().any(|it| (it != getpgrp()) == is_for_background)
+}
+
+/// Returns when the process continues. SIGSTOP would also stop a process that has no shell to continue it.
+fn take_default_action(signal: Signal) {
+    // SAFETY: Zeros are a valid `sigaction`, with the default action. The last call restores the action that the first has returned.
+    unsafe {
+        let (default, mut own): (libc::sigaction, libc::sigaction) = mem::zeroed();
+        if libc::sigaction(signal.as_raw(), &raw const default, &raw mut own) == 0 {
+            libc::raise(signal.as_raw());
+            libc::sigaction(signal.as_raw(), &raw const own, ptr::null_mut());
+        }
+    }
 }
 
 /// The mask of the signals that a caller such as `nohup` has turned off. A handler would turn them on for the program. Only Linux

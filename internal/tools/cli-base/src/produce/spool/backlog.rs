@@ -54,6 +54,8 @@ struct Contents {
     offset: u64,
     /// The file of the last part, while it takes more lines.
     open: Option<File>,
+    /// The files that have changed since the last sync. `None` if the progress is unchanged too.
+    unsynced: Option<Vec<PathBuf>>,
     dropped: u64,
     problem: Option<io::Error>,
 }
@@ -214,7 +216,18 @@ impl Backlog {
         }
     }
 
-    /// Removes the folder if all lines are sent, and otherwise makes it durable.
+    /// Makes the changes since the last call durable. The other threads go on meanwhile.
+    pub fn sync(&self) {
+        let mut contents = self.lock();
+        let changes = contents.folder.as_ref().map(|it| it.path.clone()).zip(contents.unsynced.take());
+        drop(contents);
+        if let Some(Err(error)) = changes.map(|(folder, files)| folder::sync(&folder, &files)) {
+            self.lock().problem = Some(error);
+        }
+    }
+
+    /// Removes the folder if all lines are sent, and otherwise makes it durable. After a failure, the folder stays locked for
+    /// another attempt.
     pub fn close(&self) -> io::Result<()> {
         let mut contents = self.lock();
         let Progress { read, sent } = contents.progress;
@@ -225,8 +238,16 @@ impl Backlog {
             }
         }
         contents.save();
-        let folder = contents.folder.take().filter(Folder::exists);
-        folder.map_or(Ok(()), |it| if is_sent { it.remove() } else { it.sync() })
+        match contents.folder.as_ref().filter(|it| it.exists()) {
+            Some(folder) if is_sent => folder.remove()?,
+            // A running sync may not have finished, so this takes all files.
+            Some(Folder { path, .. }) => {
+                folder::sync(path, &Vec::from_iter(folder::files(path)?.values().cloned()))?
+            }
+            None => {}
+        }
+        contents.folder = None;
+        Ok(())
     }
 
     /// Updates how much of the limit the other folders use.
@@ -287,6 +308,12 @@ impl Contents {
             self.open = Some(file);
         }
         self.disk_bytes += added;
+        let unsynced = self.unsynced.get_or_insert_default();
+        if let Some(Part::File { path, .. }) = self.parts.back()
+            && unsynced.last() != Some(path)
+        {
+            unsynced.push(path.clone());
+        }
         Ok(())
     }
 
@@ -318,6 +345,7 @@ impl Contents {
     }
 
     fn save(&mut self) {
+        self.unsynced.get_or_insert_default();
         if let Some(Err(error)) = self.folder.as_mut().map(|it| it.save(self.progress)) {
             self.problem = Some(error);
         }
@@ -520,6 +548,28 @@ mod tests {
         assert_eq!(drain(&backlog), [0, 1, 2, -4]);
         append(&backlog, 7..12, 900_000);
         assert_eq!(drain(&spool.restart()), [7, -4]);
+    }
+
+    #[test]
+    fn a_sync_covers_each_changed_file_and_an_idle_spool_needs_none() {
+        let spool = TestSpool::new("sync");
+        let backlog = Backlog::create(&spool.0, 16 << 20).unwrap();
+        let files = |numbers: &[u64]| {
+            Some(Vec::from_iter(numbers.iter().map(|it| backlog.lock().folder.as_ref().unwrap().file(*it))))
+        };
+        let check = |expected| {
+            assert_eq!(backlog.lock().unsynced, expected);
+            backlog.sync();
+            assert!(backlog.take_problem().is_none());
+        };
+        append(&backlog, 0..3, 600_000);
+        check(files(&[0, 2]));
+        check(None);
+        append(&backlog, 3..5, 600_000);
+        backlog.remove(&backlog.peek(|_| true).unwrap().unwrap());
+        check(files(&[2, 4]));
+        drain(&backlog);
+        check(files(&[]));
     }
 
     #[test]

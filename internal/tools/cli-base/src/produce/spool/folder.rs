@@ -28,7 +28,7 @@ pub struct Progress {
 pub struct Folder {
     pub path: PathBuf,
     lock: File,
-    /// `None` if the file is missing, and the disk has no space for it.
+    /// `None` if the disk is read-only, or has no space for the missing file.
     progress: Option<File>,
 }
 
@@ -62,7 +62,14 @@ impl Folder {
             return Ok(None);
         }
         let progress = match open_progress(&path) {
-            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => None,
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::ReadOnlyFilesystem
+                ) =>
+            {
+                None
+            }
             file => Some(file?),
         };
         Ok(Some(Self { path, lock, progress }))
@@ -81,7 +88,7 @@ impl Folder {
     /// Returns `None` if the file is damaged.
     pub fn load(&self) -> Option<Progress> {
         let mut bytes = [0; 20];
-        self.progress.as_ref()?.read_exact_at(&mut bytes, 0).ok()?;
+        File::open(self.path.join(PROGRESS)).ok()?.read_exact_at(&mut bytes, 0).ok()?;
         let mut fields = &bytes[..];
         let (read, sent, crc) = (fields.get_u64(), fields.get_u64(), fields.get_u32());
         (crc == checksum(&bytes[..16])).then_some(Progress { read, sent })
@@ -95,14 +102,6 @@ impl Folder {
         self.progress.insert(file).write_all_at(&bytes, 0)
     }
 
-    /// Makes the folder survive a power cut.
-    pub fn sync(&self) -> io::Result<()> {
-        for path in files(&self.path)?.values().map(PathBuf::as_path).chain(self.path.parent()) {
-            File::open(path)?.sync_all()?;
-        }
-        self.progress.iter().chain([&self.lock]).try_for_each(File::sync_all)
-    }
-
     /// Removes our files, the progress last, and then the folder unless it has other files.
     pub fn remove(&self) -> io::Result<()> {
         files(&self.path)?.values().try_for_each(fs::remove_file)?;
@@ -111,6 +110,22 @@ impl Folder {
         let _ = fs::remove_dir(&self.path);
         Ok(())
     }
+}
+
+/// Makes a folder survive a power cut, with its progress and the given files. Files that are gone do not count.
+pub fn sync(folder: &Path, files: &[PathBuf]) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, NotFound, PermissionDenied};
+    let progress = folder.join(PROGRESS);
+    // A new file may be the first in a new folder, of a new topic, in a new spool.
+    let directories = folder.ancestors().take(if files.is_empty() { 0 } else { 3 });
+    for path in files.iter().map(PathBuf::as_path).chain([&*progress]).chain(directories) {
+        match File::open(path).and_then(|it| it.sync_all()) {
+            // The user need not be allowed to list the spool, and some file systems cannot sync a directory.
+            Err(error) if matches!(error.kind(), NotFound | PermissionDenied | InvalidInput) => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
 }
 
 /// The folders of a spool, oldest first.

@@ -1,5 +1,5 @@
 //! `ottla produce --spool`. One thread reads the input into the `intake`, another moves it to the `backlog` on the disk,
-//! and the main thread sends it to the `destination`. `folder` and `frame` define the files.
+//! and the main thread sends it to the `destination`. A fourth thread syncs the files. `folder` and `frame` define the files.
 //!
 //! After the start, no failure ends the command, because the program before the pipe would die of SIGPIPE.
 
@@ -67,6 +67,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// How much longer a hanging disk or a blocked output may delay the exit.
 const EXIT_TIME: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two syncs. A power cut loses or repeats the lines since the last one.
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the input from a file looks for room in a full spool.
 const ROOM_INTERVAL: Duration = Duration::from_millis(20);
 /// Lets lines accumulate between two batches.
@@ -130,6 +132,13 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
             .inspect_err(|_| drop(command.own.close()))?;
     let _ = report_start.send(());
 
+    let own = command.own.clone();
+    spawn("sync", move || {
+        loop {
+            thread::sleep(SYNC_INTERVAL);
+            own.sync();
+        }
+    })?;
     let (own, arrived, signals) = (command.own.clone(), command.arrived.clone(), interrupt.clone());
     let (report_end, end) = oneshot::channel();
     spawn("disk", move || {
@@ -202,7 +211,9 @@ impl Spooler {
     async fn send(&self, destination: &mut Destination<'_>) -> bool {
         // Connecting first gives the previous command of a restarted service the time to leave its folder.
         destination.connect().await;
-        let mut unreadable = Warning::default();
+        let (mut unreadable, mut unremoved) = (Warning::default(), Warning::default());
+        // A backlog stays locked until it is closed, so the lines on a read-only disk are sent only once.
+        let mut adopted = Vec::new();
         loop {
             let is_last = self.stage.get() != Stage::Reading;
             let mut is_all_sent = true;
@@ -215,14 +226,23 @@ impl Spooler {
             match folder::folders(&self.spool) {
                 Ok(folders) => {
                     for (_, path) in folders {
-                        check(self.send_folder(path.clone(), destination).await, &path);
+                        let sent = self.send_folder(path.clone(), destination).await;
+                        check(sent.map(|backlog| adopted.extend(backlog)), &path);
                     }
                 }
                 Err(error) => check(Err(error), &self.spool),
             }
+            adopted.retain(|backlog| {
+                let Err(error) = backlog.close() else { return false };
+                let problem = self.write_problem(&error);
+                unremoved.print(format_args!(
+                    "{problem}; if sent lines stay there, the next start sends them again"
+                ));
+                true
+            });
             if is_last {
                 check(self.send_all(&self.own, destination).await, &self.spool);
-                return is_all_sent && self.stage.get() != Stage::OutOfTime;
+                return is_all_sent && adopted.is_empty() && self.stage.get() != Stage::OutOfTime;
             }
             let since = Instant::now();
             while since.elapsed() < CHECK_INTERVAL && self.stage.get() == Stage::Reading {
@@ -236,15 +256,24 @@ impl Spooler {
         }
     }
 
-    /// Sends the lines of another command, if that has ended.
-    async fn send_folder(&self, path: PathBuf, destination: &mut Destination<'_>) -> io::Result<()> {
-        if self.stage.get() != Stage::OutOfTime
-            && let Some(backlog) = Backlog::adopt(path)?
-        {
-            self.send_all(&backlog, destination).await?;
-            backlog.close()?;
+    /// Sends the lines of another command, if that has ended. Returns their backlog if it cannot be closed yet.
+    async fn send_folder(
+        &self,
+        path: PathBuf,
+        destination: &mut Destination<'_>,
+    ) -> io::Result<Option<Backlog>> {
+        if self.stage.get() == Stage::OutOfTime {
+            return Ok(None);
         }
-        Ok(())
+        let Some(backlog) = Backlog::adopt(path)? else { return Ok(None) };
+        let mut synced_at = Instant::now();
+        while self.stage.get() != Stage::OutOfTime && self.send_batch(&backlog, destination).await? {
+            if synced_at.elapsed() >= SYNC_INTERVAL {
+                backlog.sync();
+                synced_at = Instant::now();
+            }
+        }
+        Ok(backlog.close().is_err().then_some(backlog))
     }
 
     async fn send_all(&self, backlog: &Backlog, destination: &mut Destination<'_>) -> io::Result<()> {

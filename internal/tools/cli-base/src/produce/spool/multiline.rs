@@ -3,14 +3,18 @@
 use std::mem;
 
 use bytes::Bytes;
+use memchr::memmem;
 use regex_lite::Regex;
 
 const PYTHON_START: &[u8] = b"Traceback (most recent call last)";
 const GO_STARTS: [&[u8]; 3] = [b"panic: ", b"fatal error: ", b"SIGQUIT: "];
 /// The lines that continue the traces of Java, Rust, Go and Python without an indentation.
-const ANY_TRACE: [&[u8]; 2] = [b"Caused by:", b"stack backtrace:"];
+const ANY_TRACE: [&[u8]; 3] = [b"Caused by:", b"stack backtrace:", b"Stack backtrace:"];
 const GO_TRACE: [&[u8]; 4] = [b"goroutine ", b"created by ", b"[signal ", b"runtime stack:"];
 const PYTHON_TRACE: [&[u8]; 3] = [b"During handling of ", b"The above exception ", PYTHON_START];
+const RUST_ENDS: [&[u8]; 3] =
+    [b"note: run with `RUST_BACKTRACE", b"note: Some details are omitted", b"fatal runtime error: "];
+const NODE_FILES: [&[u8]; 5] = [b"/", b"file://", b"node:", b"[eval]", b"[stdin]"];
 
 pub struct Joiner {
     /// Matches the lines that continue a record. Without it, the rules for known languages apply.
@@ -19,27 +23,46 @@ pub struct Joiner {
     /// The record so far, and when its first line was read.
     record: Option<(Vec<u8>, i64)>,
     was_indented: bool,
+    crash: Option<Crash>,
+}
+
+/// The part of a crash of Rust or Node at which the record ends so far. Their lines have no common mark.
+#[derive(Clone, Copy)]
+enum Crash {
+    /// `thread 'main' panicked at src/main.rs:4:41:`
+    RustPlace,
+    /// The message of a panic, or the error that `main` has returned.
+    RustMessage,
+    /// `/app/main.js:1`
+    NodePlace,
+    NodeSource,
+    /// From the carets below the source to the first frame.
+    NodeMessage,
+    NodeFrames,
 }
 
 impl Joiner {
     pub fn new(pattern: Option<Regex>, bytes_max: usize) -> Self {
-        Self { pattern, bytes_max, record: None, was_indented: false }
+        Self { pattern, bytes_max, record: None, was_indented: false, crash: None }
     }
 
     /// Returns the previous record if this line begins another.
     pub fn push(&mut self, line: &[u8], read_at_ms: i64) -> Option<(Bytes, i64)> {
         let was_indented = mem::replace(&mut self.was_indented, is_indented(line));
+        let crash = self.crash.take().and_then(|it| it.continued_by(line));
         if let Some((record, _)) = &mut self.record
             && record.len() + 1 + line.len() <= self.bytes_max
             && match &self.pattern {
                 Some(pattern) => pattern.is_match(&String::from_utf8_lossy(line)),
-                None => continues_trace(record, was_indented, line),
+                None => crash.is_some() || continues_trace(record, was_indented, line),
             }
         {
             record.push(b'\n');
             record.extend_from_slice(line);
+            self.crash = crash;
             return None;
         }
+        self.crash = Crash::begun_by(line);
         self.record.replace((line.to_vec(), read_at_ms)).map(|(record, at)| (record.into(), at))
     }
 
@@ -49,8 +72,49 @@ impl Joiner {
     }
 }
 
+impl Crash {
+    fn begun_by(line: &[u8]) -> Option<Self> {
+        let has = |text: &[u8]| memmem::find(line, text).is_some();
+        let is_place = || {
+            let number = line.rsplit(|it| *it == b':').next().unwrap_or_default();
+            !number.is_empty() && number.iter().all(u8::is_ascii_digit) && !has(b" ")
+        };
+        if line.starts_with(b"thread '") && (has(b" panicked at ") || has(b" has overflowed its stack")) {
+            Some(if line.ends_with(b":") { Self::RustPlace } else { Self::RustMessage })
+        } else if line.starts_with(b"Error: ") {
+            Some(Self::RustMessage)
+        } else {
+            (begins(line, &NODE_FILES) && is_place()).then_some(Self::NodePlace)
+        }
+    }
+
+    /// Returns `None` if the line is no part of this crash.
+    fn continued_by(self, line: &[u8]) -> Option<Self> {
+        let (text, is_detail) = (line.trim_ascii(), line.is_empty() || is_indented(line));
+        match self {
+            Self::RustPlace => Some(Self::RustMessage),
+            Self::RustMessage => {
+                (is_detail || begins(line, &ANY_TRACE) || begins(line, &RUST_ENDS)).then_some(self)
+            }
+            Self::NodePlace => Some(Self::NodeSource),
+            // At the end of a file, there is nothing to point at.
+            Self::NodeSource if text.is_empty() => Some(self),
+            Self::NodeSource => {
+                (text.starts_with(b"^") || text.starts_with(b"SyntaxError")).then_some(Self::NodeMessage)
+            }
+            Self::NodeMessage if !text.starts_with(b"at ") && !line.starts_with(b"Node.js v") => Some(self),
+            Self::NodeMessage | Self::NodeFrames => (is_detail
+                || begins(line, &[b"}", b"Emitted 'error' event", b"Node.js v"]))
+            .then_some(Self::NodeFrames),
+        }
+    }
+}
+
+fn begins(text: &[u8], starts: &[&[u8]]) -> bool {
+    starts.iter().any(|it| text.starts_with(it))
+}
+
 fn continues_trace(record: &[u8], was_indented: bool, line: &[u8]) -> bool {
-    let begins = |text: &[u8], starts: &[&[u8]]| starts.iter().any(|it| text.starts_with(it));
     // Node ends the trace of an error that has fields with a brace.
     if is_indented(line) || begins(line, &ANY_TRACE) || (was_indented && line == b"}") {
         true
@@ -101,6 +165,23 @@ mod tests {
                 "exit status 2",
             ],
         );
+    }
+
+    #[test]
+    fn the_crashes_of_rust_and_node_become_one_record_each() {
+        for crash in [
+            "thread 'main' (7) panicked at src/main.rs:4:41:\nno config\nnote: run with `RUST_BACKTRACE=1` environment variable",
+            "thread 'a' panicked at a.rs:1:1:\nassertion failed\n  left: 1\n right: 2\nstack backtrace:\n   0: f\nnote: Some details are omitted, run",
+            "thread 'a' panicked at a.rs:1:1:\nthe second panic has no note",
+            "thread 'main' has overflowed its stack\nfatal runtime error: stack overflow",
+            "Error: no config\n\nCaused by:\n    not found\n\nStack backtrace:\n   0: f",
+            "/app/a.js:1\nfunction f() { throw e }\n       ^\n\nError: two\nlines\n    at f (/app/a.js:1:22)\n\nNode.js v20.20.2",
+            "node:events:502\n      throw er;\n      ^\n\nError: x\n    at f\nEmitted 'error' event on Server instance at:\n    at g {\n  code: 1\n}\n\nNode.js v22.1.0",
+            "file:///a.mjs:1\nthrow 'tea'\n^\ntea\n(Use `node --trace-uncaught ...`)\n\nNode.js v22.1.0",
+            "/a.js:2\n\n\n\nSyntaxError: Unexpected end of input\n    at f\n\nNode.js v22.1.0",
+        ] {
+            check(None, 1000, &["before", crash, "after", "/a/b.go:23: port:80", "note: tea"]);
+        }
     }
 
     #[test]

@@ -35,8 +35,7 @@ pub fn run_if_asked(flags: &Flags) -> Option<ExitCode> {
     let words = Vec::from_iter(env::args_os());
     let (own, program) = words.split_at(words.len().checked_sub(flags.files.len())?);
     let own = own.strip_suffix(&["--".into()]).filter(|_| flags.spool.is_some() && !program.is_empty())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
-    let code = runtime.and_then(|it| it.block_on(supervise(own, program, flags))).unwrap_or_else(|error| {
+    let code = supervise(own, program, flags).unwrap_or_else(|error| {
         warning::note(format!("ottla: cannot run {}: {error}", program[0].display()));
         CANNOT_START
     });
@@ -45,7 +44,7 @@ pub fn run_if_asked(flags: &Flags) -> Option<ExitCode> {
 }
 
 /// Returns the program's exit code when it has ended, and the logger has ended too.
-async fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::Result<u8> {
+fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::Result<u8> {
     let (mut signals, (output, writer)) = (Signals::listen()?, io::pipe()?);
     let (lines, to_logger) = Outlet::new(LOGGER_PATIENCE)?;
     let (mut outlets, mut printer) = (vec![to_logger], None);
@@ -72,7 +71,7 @@ async fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::R
         fall_back(error.to_string());
     }
     while let Some(receiver) = program.or(logger) {
-        let signal = signals.next().await;
+        let signal = signals.next();
         if signal != Signal::CHILD && (program.is_some() || [Signal::INT, Signal::TERM].contains(&signal)) {
             let _ = kill_process(receiver, signal);
         }
