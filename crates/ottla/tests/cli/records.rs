@@ -34,6 +34,25 @@ fn the_end_is_found_after_offsets_without_records() {
 }
 
 #[test]
+fn new_partitions_and_topics_are_read_from_their_start() {
+    let (cluster, shell) = start(1);
+    cluster.append("t", 0, &[record(b"first")]);
+    thread::scope(|scope| {
+        scope.spawn(|| shell.check("ottla consume t --from -1 -n 3 >named; xargs <named", "first a b"));
+        scope.spawn(|| {
+            shell.check("ottla consume --include 't.*' -n 4 >all; sort all | xargs", "a b c first")
+        });
+        shell.check("eventually 'grep first named && grep first all'", "");
+        cluster.create_partitions("t", 2);
+        cluster.append("t", 1, &[record(b"a"), record(b"b")]);
+        for (topic, value) in [("other", b"x"), ("tea", b"c")] {
+            cluster.create_topic(topic, 1);
+            cluster.append(topic, 0, &[record(value)]);
+        }
+    });
+}
+
+#[test]
 fn a_key_that_is_replaced_during_its_lookup_is_found() {
     let (cluster, shell) = start(1);
     shell.check("echo old | ottla produce t -q -k k", "");

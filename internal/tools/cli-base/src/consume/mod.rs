@@ -4,6 +4,7 @@
 pub mod analyze;
 mod decode;
 pub mod get;
+mod growth;
 mod matching;
 mod output;
 mod range;
@@ -315,12 +316,15 @@ async fn wait(
         let is_overdue =
             if context.has_own_timeout() { since } else { moved_at }.elapsed() > context.timeout();
         // Joining takes seconds, but a member may also never get a partition.
-        let is_idle = flags.idle.is_some_and(|limit| moved_at.elapsed() >= limit)
+        let mut is_idle = flags.idle.is_some_and(|limit| moved_at.elapsed() >= limit)
             && (source.has_partitions() || is_overdue);
         let checks = async {
             if is_idle {
                 check().await?;
                 check_storage(source.storage_error())?;
+                if source.has_grown().await? {
+                    (is_idle, moved_at) = (false, Instant::now());
+                }
             }
             source.check_other_members().await
         };

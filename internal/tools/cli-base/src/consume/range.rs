@@ -27,7 +27,13 @@ pub struct Range {
 pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<SortedMap<Partition, Range>> {
     let admin = &kafka.admin();
     let names = match &flags.include {
-        Some(pattern) => matching(admin, pattern).await?,
+        Some(pattern) => match matching(admin, &whole_name(pattern)?).await? {
+            names if names.is_empty() => {
+                let failure = Failure::new(Exit::NotFound, format!("no topic matches {pattern}"));
+                return Err(failure.hint("The whole name must match, as in 'orders.*'."));
+            }
+            names => names,
+        },
         None => flags.topics.clone(),
     };
     if context.property("allow.auto.create.topics") == Some("true") {
@@ -66,15 +72,12 @@ pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<Sor
     Ok(partitions.into_iter().zip(ranges).collect())
 }
 
-async fn matching(admin: &Admin, pattern: &str) -> Result<Vec<String>> {
-    let regex = Regex::new(&format!("^(?:{pattern})$"))
-        .map_err(|error| Failure::usage(format!("--include: {error}")))?;
+/// Compiles the pattern of `--include`.
+pub fn whole_name(pattern: &str) -> Result<Regex> {
+    Regex::new(&format!("^(?:{pattern})$")).map_err(|error| Failure::usage(format!("--include: {error}")))
+}
+
+pub async fn matching(admin: &Admin, regex: &Regex) -> Result<Vec<String>> {
     let topics = admin.list_topics().await?.into_iter();
-    let names: Vec<_> =
-        topics.filter(|it| !it.is_internal && regex.is_match(&it.name)).map(|it| it.name).collect();
-    if names.is_empty() {
-        let failure = Failure::new(Exit::NotFound, format!("no topic matches {pattern}"));
-        return Err(failure.hint("The whole name must match, as in 'orders.*'."));
-    }
-    Ok(names)
+    Ok(topics.filter(|it| !it.is_internal && regex.is_match(&it.name)).map(|it| it.name).collect())
 }

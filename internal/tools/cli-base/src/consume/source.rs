@@ -15,6 +15,7 @@ use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
     Flags,
+    growth::Growth,
     range::{self, Range},
     unreadable::StorageWarning,
 };
@@ -35,6 +36,7 @@ pub struct Source {
     pub admin: Admin,
     pub transfers: SlowTransfers,
     ranges: SortedMap<Partition, Range>,
+    growth: Option<Growth>,
     /// The partitions that have not reached `--until`. `None` without that flag.
     unfinished: Option<SortedSet<Partition>>,
     /// The partition of the last record, and its limit. This saves a lookup for each record.
@@ -100,6 +102,7 @@ impl Source {
             transfers: SlowTransfers::of(&kafka),
             unfinished: flags.until.map(|_| ranges.keys().cloned().collect()),
             ranges,
+            growth: Growth::of(flags, kafka.admin())?,
             current: None,
             admitted: 0,
             has_from: flags.from.is_some(),
@@ -110,7 +113,22 @@ impl Source {
 
     /// Waits for an event. Dropping the future loses nothing.
     pub async fn next_event(&mut self) -> Result<Event, Error> {
+        while let (Reader::Alone(consumer), Some(growth)) = (&mut self.reader, &mut self.growth) {
+            let partitions = tokio::select! {
+                biased;
+                event = consumer.next_event() => return event,
+                partitions = growth.next() => partitions,
+            };
+            self.add(partitions);
+        }
         either!(&mut self.reader, next_event().await)
+    }
+
+    /// Looks for new partitions at once. Returns whether there are some.
+    pub async fn has_grown(&mut self) -> Result<bool> {
+        let Some(growth) = &self.growth else { return Ok(false) };
+        let partitions = growth.now().await?;
+        Ok(self.add(partitions))
     }
 
     /// Whether all partitions have reached `--until`.
@@ -264,6 +282,20 @@ impl Source {
             return Err(failure.hint("Join it with --share, or choose another name."));
         }
         Ok(())
+    }
+
+    /// Reads the unknown ones among these partitions from their start, because all their records are newer than the command.
+    /// Returns whether there are some.
+    fn add(&mut self, partitions: Vec<Partition>) -> bool {
+        let Reader::Alone(consumer) = &mut self.reader else { return false };
+        let known = self.ranges.len();
+        for partition in partitions {
+            if !self.ranges.contains_key(&partition) {
+                consumer.assign([(partition.0.clone(), partition.1, StartAt::Earliest)]);
+                self.ranges.insert(partition, Range { first: 0, from: 0, until: i64::MAX });
+            }
+        }
+        self.ranges.len() > known
     }
 
     fn finish(&mut self, partition: &Partition) -> Result {
