@@ -78,7 +78,7 @@ scenario("the keyboard alone finds a message and resets a group", async (user) =
   assert.equal((await broker.api("groups/billing/offsets")).items[0].offset, 7);
 });
 
-scenario("a repeated Preview moves nothing, and Reset shows the broker's answer", async (user) => {
+scenario("a repeated Preview moves nothing, and Reset skips no message that came later", async (user) => {
   await broker.topic("refunds", orders(3));
   await broker.api("groups/audit/offsets", { topic: "refunds", to: "earliest" });
   await user.opens("groups/audit");
@@ -96,9 +96,9 @@ scenario("a repeated Preview moves nothing, and Reset shows the broker's answer"
   await broker.api("topics/refunds/records", { records: orders(2) });
   await user.clicks("Reset");
   await user.sees("The broker has reset the offsets of 1 partition.");
-  await user.sees("refunds 0 0 5 skips 5");
+  await user.sees("refunds 0 0 3 skips 3");
   await user.inspects("reset-result");
-  assert.equal((await broker.api("groups/audit/offsets")).items[0].offset, 5);
+  assert.equal((await broker.api("groups/audit/offsets")).items[0].offset, 3);
 });
 
 scenario("a reset that fails needs a new preview", async (user) => {

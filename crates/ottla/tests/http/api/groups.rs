@@ -22,11 +22,14 @@ fn resets_show_in_the_lag_at_once() {
         (json!({"to": "latest", "dry_run": true}), json!([0, 0]), json!([5, 5]), 10),
         (json!({"to": {"shift": i64::MAX}}), json!([0, 0]), json!([5, 5]), 0),
         (json!({"to": {"time": 1}, "topic": "t", "partition": 0}), json!([5]), json!([0]), 5),
+        (json!({"to": {"offsets": {"t": {"0": 3, "1": 9}}}}), json!([0, 5]), json!([3, 5]), 2),
+        (json!({"to": {"offsets": {"t": {"0": 0}}}, "topic": "t"}), json!([3]), json!([0]), 5),
     ] {
         let changes = &web.call("POST", path, &reset).1["changes"];
         assert_eq!((column(changes, "/old"), column(changes, "/new")), (old, new));
         assert_eq!(web.get(TOPICS)["items"][0]["groups"], json!([{"id": "a/b", "lag": lag}]));
     }
+    assert_eq!(web.call("POST", path, &json!({"to": {"offsets": {"t": {"0": 1, "2": 1}}}})).0, 409);
     let group =
         json!({"id": "a/b", "type": "classic", "state": "Empty", "members": 0, "topics": 1, "lag": 5});
     assert_eq!(web.get("/api/v1/groups")["items"], json!([group]));

@@ -1,4 +1,4 @@
-// The dialog that moves a group's offsets. It only sends a request that it has shown a preview of.
+// The dialog that moves a group's offsets. It only sets the offsets that its preview has shown.
 
 import { call, path, withQuery } from "../lib/api.js";
 import { count, plural } from "../lib/format.js";
@@ -34,24 +34,26 @@ export function ResetOffsets({ group }) {
   const [result, setResult] = useState(/** @type {OffsetChange[] | null} */ (null));
   const changes = preview?.of === values ? preview.changes : null;
   const { to, topic, partition } = values;
-  /** @param {{dry_run: boolean}} mode */
-  async function request(mode) {
-    const amount = { time: Date.parse(values.time), offset: Number(values.offset), shift: Number(values.shift) }[to];
+  /** @param {{to: unknown, dry_run?: boolean}} target */
+  async function request(target) {
     /** @type {{changes: OffsetChange[]}} */
     const answer = await call("POST", path`groups/${group}/offsets`, {
-      to: amount === undefined ? to : { [to]: amount },
       topic: topic || undefined,
       partition: partition ? Number(partition) : undefined,
-      ...mode,
+      ...target,
     });
     return answer.changes;
   }
   const reset = useAction(async () => {
     // A request without an answer may have moved the offsets, so another attempt needs a new preview.
-    setResult(await request({ dry_run: false }).finally(() => setPreview(null)));
+    setResult(await request({ to: exactly(changes ?? []) }).finally(() => setPreview(null)));
     refresh();
   });
-  const dryRun = useAction(async () => setPreview({ of: values, changes: await request({ dry_run: true }) }));
+  const dryRun = useAction(async () => {
+    const amount = { time: Date.parse(values.time), offset: Number(values.offset), shift: Number(values.shift) }[to];
+    const target = amount === undefined ? to : { [to]: amount };
+    setPreview({ of: values, changes: await request({ to: target, dry_run: true }) });
+  });
   if (result) return h(ResetResult, { changes: result });
 
   const inputs = {
@@ -86,6 +88,19 @@ export function ResetOffsets({ group }) {
 }
 
 /**
+ * The target with the new offsets of a preview. The end of a partition may have moved since.
+ * @param {OffsetChange[]} changes
+ */
+function exactly(changes) {
+  /** @type {Record<string, Record<number, number>>} */
+  const offsets = Object.create(null);
+  for (const change of changes) {
+    offsets[change.topic] = Object.assign(offsets[change.topic] ?? {}, { [change.partition]: change.new });
+  }
+  return { offsets };
+}
+
+/**
  * An input that suggests the names of topics.
  * @param {{value: string}} props Those of the input.
  */
@@ -99,7 +114,7 @@ export function TopicField(props) {
 }
 
 /**
- * The broker's answer. It can differ from the preview, for example if messages have arrived since.
+ * The broker's answer. It can differ from the preview if retention has deleted messages since.
  * @param {{changes: OffsetChange[]}} props
  */
 function ResetResult({ changes }) {

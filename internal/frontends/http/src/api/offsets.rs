@@ -1,6 +1,6 @@
 //! The committed offsets of a group, or the start offsets of a share group: their lag, and their reset.
 
-use std::{pin::Pin, sync::Arc};
+use std::{collections::HashMap, pin::Pin, sync::Arc};
 
 use hyper::StatusCode;
 use ottla_engine::{
@@ -143,7 +143,7 @@ struct Reset {
     dry_run: bool,
 }
 
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Target {
     Earliest,
@@ -151,6 +151,8 @@ enum Target {
     Time(i64),
     Offset(i64),
     Shift(i64),
+    /// By topic and partition, as a preview has shown them. Other partitions stay as they are.
+    Offsets(HashMap<String, HashMap<usize, i64>>),
 }
 
 impl Reset {
@@ -182,7 +184,7 @@ impl Reset {
         find: FindTopic<'a>,
     ) -> Pending<'a, (Vec<OffsetRow>, Reply)> {
         Box::pin(async move {
-            let (current, mut lookups) = (self.partitions(positions, find)?, Vec::new());
+            let (current, mut lookups) = (self.to.narrow(self.partitions(positions, find)?)?, Vec::new());
             for (name, partition, _) in &current {
                 let topic = find(name)?;
                 partitions::select(&topic, Some(*partition))?;
@@ -203,7 +205,7 @@ impl Reset {
             // The list can be long, so it is text from the start.
             let (mut rows, mut changes, now) = (Vec::new(), Vec::new(), broker.clock().wall());
             for ((name, partition, old), led) in current.into_iter().zip(found) {
-                let (topic, new) = (find(name)?, self.to.resolve(partition, &led, old)?);
+                let (topic, new) = (find(name)?, self.to.resolve(name, partition, &led, old)?);
                 let old = Value::from(old.map(Offset::get));
                 changes.push(
                     json!({ "topic": name, "partition": partition, "old": old, "new": new.0 }).to_string(),
@@ -246,8 +248,23 @@ impl Reset {
 }
 
 impl Target {
+    /// Leaves out the partitions for which the target has no offset.
+    fn narrow<'a>(&self, mut partitions: Vec<Current<'a>>) -> Result<Vec<Current<'a>>, Error> {
+        if let Self::Offsets(offsets) = self {
+            partitions.retain(|(name, partition, _)| {
+                offsets.get(*name).is_some_and(|it| it.contains_key(partition))
+            });
+            if partitions.len() < offsets.values().map(HashMap::len).sum() {
+                let why = "nothing was reset: the offsets name a partition that is not among those of the group, or of `topic`";
+                return Err(Error::new(StatusCode::CONFLICT, why));
+            }
+        }
+        Ok(partitions)
+    }
+
     fn resolve(
-        self,
+        &self,
+        topic: &str,
         partition: usize,
         Led { extent, found, .. }: &Led,
         old: Option<Offset>,
@@ -259,8 +276,9 @@ impl Target {
             (Self::Time(_), _) => {
                 found.ok_or_else(|| Error::unavailable("a leader has not looked up the time"))?
             }
-            (Self::Offset(offset), _) => offset,
-            (Self::Shift(by), Some(old)) => old.0.saturating_add(by),
+            (Self::Offset(offset), _) => *offset,
+            (Self::Offsets(offsets), _) => offsets[topic][&partition],
+            (Self::Shift(by), Some(old)) => old.0.saturating_add(*by),
             (Self::Shift(_), None) => {
                 return Err(Error::invalid(format!(
                     "the group has no offset to shift in partition {partition}"
