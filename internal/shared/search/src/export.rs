@@ -15,6 +15,8 @@ pub const CSV_HEAD: &str = "\u{feff}partition,offset,timestamp,key,value,headers
 
 /// The start of the error in the last line of a file that lacks records.
 pub const INCOMPLETE: &str = "the file is incomplete";
+/// The start of the warning after the records of a file, if a record has two readings.
+pub const AMBIGUOUS: &str = "at least one record is ambiguous";
 
 /// The key and the value of a record, if they were decoded. For [`json`], they must be JSON.
 #[derive(Debug, Default)]

@@ -44,6 +44,12 @@ pub fn incomplete(line: &[u8]) -> Option<String> {
     line["error"].as_str().filter(|it| it.starts_with(ottla_search::export::INCOMPLETE)).map(Into::into)
 }
 
+/// The warning at the end of a download.
+pub fn warning(line: &[u8]) -> Option<String> {
+    let text = line.trim_ascii().strip_prefix(br#"{"warning":"#)?.strip_suffix(b"}")?;
+    serde_json::from_slice(text).ok().filter(|it: &String| it.starts_with(ottla_search::export::AMBIGUOUS))
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {

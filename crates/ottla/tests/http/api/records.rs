@@ -284,6 +284,25 @@ fn a_late_timestamp_hides_no_earlier_one() {
 }
 
 #[test]
+fn a_search_that_skips_later_segments_says_so_and_a_download_skips_none() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({"retention.ms": -1, "segment.bytes": "1MiB"}));
+    append(&web, 0, BatchBuilder::new(), None, &[1]);
+    assert!(read(&web, "t", "time=5").1["warning"].is_null());
+    let mut times = (10..).step_by(10);
+    assert!(eventually(|| {
+        let (mut batch, timestamp) = (BatchBuilder::new(), TimestampMs(times.next().unwrap()));
+        batch.push(&NewRecord { timestamp, value: Some(&vec![0; 900_000]), ..Default::default() }).unwrap();
+        append(&web, 0, batch, None, &[]);
+        read(&web, "t", "time=5").1["warning"].as_str().is_some_and(|it| it.contains("far out of order"))
+    }));
+    append(&web, 0, BatchBuilder::new(), None, &[times.next().unwrap(), 2]);
+    let file = super::search::text(&web, "t/records?time=5&order=newest&format=jsonl");
+    let lines = Value::from_iter(file.lines().map(|it| it.parse::<Value>().unwrap()));
+    assert_eq!(column(&lines, "/value"), json!(["2", "1"]));
+}
+
+#[test]
 fn a_batch_that_is_too_large_to_decompress_is_skipped() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({"retention.ms": -1}));

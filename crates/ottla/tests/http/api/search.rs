@@ -21,7 +21,7 @@ fn start() -> Web {
     web
 }
 
-fn text(web: &Web, path: &str) -> String {
+pub(super) fn text(web: &Web, path: &str) -> String {
     web.request("GET", &format!("{TOPICS}/{path}"), &[], &[]).into_body().read_to_string().unwrap()
 }
 

@@ -8,7 +8,7 @@ use ottla_schema::Part;
 use super::{ConsoleSyntax, Flags, encode::Encoder};
 use crate::{
     failure::{Exit, Failure, Result},
-    json_record,
+    json_record, terminal,
 };
 
 /// The layout of the input.
@@ -52,6 +52,10 @@ impl<'a> Parser<'a> {
     /// Returns `None` for an empty line, if lines must have several parts or be JSON.
     pub fn record(&self, mut line: Bytes) -> Result<Option<Record>> {
         if self.flags.json {
+            if let Some(warning) = json_record::warning(&line) {
+                terminal::note(&format!("ottla: warning: in the file, {warning}"));
+                return Ok(None);
+            }
             return (!line.trim_ascii().is_empty()).then(|| self.json(&line)).transpose();
         }
         if line.is_empty() && (self.key_separator.is_some() || self.header_separator.is_some()) {

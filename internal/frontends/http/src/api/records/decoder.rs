@@ -201,7 +201,7 @@ impl Decoder {
     fn accept(&mut self, decoded: ottla_schema::Decoded, name: SchemaName, is_own: bool) -> Decoded {
         let ottla_schema::Decoded { format, json, ambiguity } = decoded;
         if let Some(why) = &ambiguity {
-            self.ambiguity.get_or_insert_with(|| format!("at least one record is ambiguous: {why}"));
+            self.ambiguity.get_or_insert_with(|| format!("{}: {why}", ottla_search::export::AMBIGUOUS));
         }
         let schema = UsedSchema { name, format: format.name(), is_own, ambiguity };
         Decoded { text: json, is_json: true, schema: Some(schema) }

@@ -67,6 +67,8 @@ pub(super) struct Search {
     renewals: u8,
     /// Whether compaction may have moved keys to offsets that it does not read.
     may_lack_keys: bool,
+    /// Whether it has left out [later segments](start_of_later_segments).
+    skips_segments: bool,
     /// The size of the lines at which the current step ends.
     step_bytes: usize,
     /// For `scans` and `judge`.
@@ -114,7 +116,10 @@ impl Search {
                 },
             ));
         }
-        let time_lookups = if matches!(options.start, Start::Time(_)) { scans.len() } else { 0 };
+        // A file must be complete, so one that goes back from a time skips no segments.
+        let seeks =
+            matches!(options.start, Start::Time(_)) && !(options.newest_first && options.format.is_file());
+        let time_lookups = if seeks { scans.len() } else { 0 };
         let mut search = Self {
             options,
             judge,
@@ -131,6 +136,7 @@ impl Search {
             missed,
             renewals: 0,
             may_lack_keys: false,
+            skips_segments: false,
             step_bytes: STEP_BYTES.0,
             held: None,
         };
@@ -265,7 +271,7 @@ impl Search {
                 format!("open transactions hide up to {hidden} of the newest records, the first in partition {partition}")
             }),
             self.judge.decoder.failure.clone(),
-            // A warning would make a file fail.
+            // A file is complete all the same, and has its own line for this.
             self.judge.decoder.ambiguity.clone().filter(|_| !self.options.format.is_file()),
             self.judge.too_large.map(|(partition, offset)| {
                 format!("some records were not searched in full, {LARGER}, the first at offset {offset} of partition {partition}")
@@ -281,6 +287,10 @@ impl Search {
                 };
                 format!("{cause}, so some keys may be missing")
             }),
+            self.skips_segments.then(|| {
+                "the search skips the segments that seem later than the time, so it misses records whose timestamps are far out of \
+                 order; a filter on timestamp, or a download, reads all segments".into()
+            }),
             self.missed.too_large.as_ref().map(|it| format!("some records were skipped, the first in {it}")),
             (unparsed > 0).then(|| ottla_search::unparsed_warning(unparsed)),
         ];
@@ -292,8 +302,9 @@ impl Search {
         if let Some(analysis) = &self.judge.analysis {
             line["analysis"] = json!(analysis.report(self.judge.decoder.key_as));
         }
-        if let Some(warning) = self.warning().filter(|_| self.options.format.is_file()) {
-            line["error"] = warning.into();
+        if self.options.format.is_file() {
+            line["error"] = self.warning().into();
+            line["ambiguity"] = self.judge.decoder.ambiguity.clone().into();
         }
         if self.judge.query.key.is_some() {
             line["reason"] = "complete".into();
@@ -326,15 +337,15 @@ impl Search {
                 } else {
                     first_since(topic, scan.partition, time).await?
                 };
+                let skips = options.newest_first && start < scan.rest.end;
                 scan.rest = starting_at(start, &scan.rest, options);
-                Ok(())
+                Ok::<_, Error>(skips)
             };
             // The range of a partition that is left out is empty.
             let scans = self.scans[first..self.time_lookups].iter_mut().filter(|it| !it.rest.is_empty());
-            Handle::current()
-                .block_on(join_all(scans.map(&seek)))
-                .into_iter()
-                .collect::<Result<(), Error>>()?;
+            let outcomes = Handle::current().block_on(join_all(scans.map(&seek)));
+            self.skips_segments |= outcomes.iter().any(|it| matches!(it, Ok(true)));
+            outcomes.into_iter().try_for_each(|it| it.map(drop))?;
             self.time_lookups = first;
         }
         Ok(self.time_lookups == 0)

@@ -24,18 +24,27 @@ impl Sender {
         }
     }
 
-    /// A file has a last line only after an error, so that nobody takes it for complete.
+    /// A file has further lines only for a warning, and after an error, so that nobody takes it for complete.
     pub(super) async fn end(&self, line: &Value) {
-        let error = line["error"].as_str().map(|it| format!("{}: {it}", export::INCOMPLETE));
-        match (self.format, error) {
-            (Format::Stream { .. }, _) => self.lines.send(line).await,
-            (Format::JsonLines, Some(error)) => self.lines.send(&json!({ "error": error })).await,
-            (Format::Csv, Some(error)) => {
-                let mut cell = Vec::new();
-                let _ = export::csv_cell(&mut cell, &error);
-                self.lines.send_bytes(cell.into()).await;
-            }
-            (_, None) => {}
+        if !self.format.is_file() {
+            return self.lines.send(line).await;
+        }
+        if let Some(warning) = line["ambiguity"].as_str() {
+            self.remark("warning", warning).await;
+        }
+        if let Some(error) = line["error"].as_str() {
+            self.remark("error", &format!("{}: {error}", export::INCOMPLETE)).await;
+        }
+    }
+
+    async fn remark(&self, name: &str, text: &str) {
+        if self.format == Format::Csv {
+            let mut row = Vec::new();
+            let _ = export::csv_cell(&mut row, text);
+            row.extend_from_slice(b"\r\n");
+            self.lines.send_bytes(row.into()).await;
+        } else {
+            self.lines.send(&json!({ name: text })).await;
         }
     }
 }
