@@ -163,7 +163,7 @@ impl Definition {
         }
     }
 
-    /// Up to 20 changes from `old` that count as compatible, although a reader may get another value.
+    /// Up to 20 changes from `old` that count as compatible, although a reader may get another value, or refuse a record.
     ///
     /// # Errors
     /// The steps are spent.

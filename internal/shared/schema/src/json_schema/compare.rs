@@ -5,6 +5,10 @@
 //! - A property becomes required and has a default.
 //! - An alternative of `oneOf` is added or widened, and overlaps another.
 //! - A subschema stops evaluating a property or an item that an outer `unevaluated` keyword refuses.
+//!
+//! A cautious comparison finds these too, so that the registry can warn.
+
+mod caution;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -29,7 +33,9 @@ pub(super) enum Policy {
     Strict,
     /// Assumes that the writer sends only the properties that it describes, and that the reader ignores unknown ones.
     Lenient,
-    /// Strict, and `format` counts as a constraint.
+    /// Strict, and the three changes above count too.
+    Cautious,
+    /// Cautious, and `format` counts as a constraint.
     WithFormats,
 }
 
@@ -161,8 +167,14 @@ impl Comparison<'_> {
         let node = &self.writer.graph.nodes[claim.written];
         let mut attempts = Vec::new();
         let is_open = |attempts: &[Found]| attempts.last().is_none_or(|it| !it.is_empty());
+        let mut has_only_hazards = false;
         if claim.part == Part::Own {
-            attempts.push(self.own(claim)?);
+            let mut found = self.own(claim)?;
+            if matches!(self.policy, Policy::Cautious | Policy::WithFormats) {
+                has_only_hazards = found.is_empty();
+                found.extend(self.hazards(claim.read, claim.written, claim.types)?);
+            }
+            attempts.push(found);
         }
         for written in conjuncts(node) {
             if is_open(&attempts) {
@@ -183,6 +195,9 @@ impl Comparison<'_> {
         }
         if !is_open(&attempts) {
             return Ok(Found::new());
+        }
+        if has_only_hazards {
+            return Ok(attempts.remove(0));
         }
         // A node that only refers to others explains nothing.
         let is_bare = node.types == ALL && node.properties.is_empty() && attempts.len() > 1;

@@ -24,6 +24,7 @@ use serde_json::{Value, value::RawValue};
 use self::compare::Policy;
 use crate::{
     Difference, Direction, Import, Steps, TooCostly,
+    format::DIFFERENCES_MAX,
     json::{Json, compact, mark_strings},
 };
 
@@ -111,18 +112,23 @@ impl Definition {
         compare::differences(&self.graph, &old.graph, direction, Policy::Lenient, steps)
     }
 
-    /// The changes that matter only to a reader that checks formats.
+    /// The changes that count as compatible, although a reader that validates may refuse a record.
     pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
-        if self.graph.formats.is_empty() {
-            return Ok(Vec::new());
-        }
         let mut compare =
-            |policy| compare::differences(&self.graph, &old.graph, Direction::Backward, policy, steps);
-        let mut found = compare(Policy::WithFormats)?;
+            |direction, policy| compare::differences(&self.graph, &old.graph, direction, policy, steps);
+        let mut found = Vec::new();
+        if self.graph.has_hazards() || !self.graph.formats.is_empty() {
+            found = compare(Direction::Backward, Policy::WithFormats)?;
+        }
         if !found.is_empty() {
-            let incompatible = compare(Policy::Strict)?;
+            let incompatible = compare(Direction::Backward, Policy::Strict)?;
             found.retain(|it| !incompatible.contains(it));
         }
+        // Under the level FORWARD, only such a change passes.
+        if old.graph.has_hazards() && compare(Direction::Forward, Policy::Strict)?.is_empty() {
+            found.extend(compare(Direction::Forward, Policy::Cautious)?);
+        }
+        found.truncate(DIFFERENCES_MAX);
         Ok(found)
     }
 

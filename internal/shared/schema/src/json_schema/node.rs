@@ -111,6 +111,12 @@ pub(super) struct Count {
 }
 
 impl Graph {
+    /// Whether a cautious comparison can find more than a strict one, with this schema as the reader.
+    pub fn has_hazards(&self) -> bool {
+        self.has_unevaluated
+            || self.nodes.iter().any(|it| it.has_default || it.choices.iter().any(|it| it.is_exclusive))
+    }
+
     pub fn memory(&self) -> usize {
         let anchors = self.dynamic_anchors.iter().map(|(name, it)| 256 + name.len() + 32 * it.len());
         self.nodes

@@ -216,6 +216,80 @@ fn formats_are_checked_on_request_and_a_new_one_is_a_risk() {
 }
 
 #[test]
+fn a_compatible_change_that_refuses_a_record_is_a_risk() {
+    let defaulted = "'properties':{'a':{'default':1}}";
+    let closed = |parts: &str| format!("'unevaluatedProperties':false,{parts}");
+    for (old, new, record, expected) in [
+        (
+            defaulted.into(),
+            format!("{defaulted},'required':['a']"),
+            "{}",
+            "$.a: only the new schema requires it",
+        ),
+        (
+            "'oneOf':[{'type':'integer'}]".into(),
+            "'oneOf':[{'type':'integer'},{'type':'number'}]".into(),
+            "1",
+            "0 and 1",
+        ),
+        (
+            "'oneOf':[{'const':1},{'const':2}]".into(),
+            "'oneOf':[{'const':1},{'enum':[1,2]}]".into(),
+            "1",
+            "0 and 1",
+        ),
+        (
+            "'type':'object'".into(),
+            "'oneOf':[{'type':'object'},{'required':['a']}]".into(),
+            "{'a':1}",
+            "0 and 1",
+        ),
+        (
+            closed("'allOf':[{'properties':{'a':{}}}]"),
+            closed("'allOf':[{}]"),
+            "{'a':1}",
+            "$.a: a subschema of the old",
+        ),
+        (
+            closed("'anyOf':[{'properties':{'a':{}}},{'required':['b'],'properties':{'b':{}}}]"),
+            closed("'anyOf':[{},{'required':['b'],'properties':{'a':{},'b':{}}}]"),
+            "{'a':1}",
+            "$.a: a subschema of the old",
+        ),
+        (
+            "'unevaluatedItems':false,'allOf':[{'prefixItems':[{}]}]".into(),
+            "'unevaluatedItems':false".into(),
+            "[1]",
+            "unevaluatedItems",
+        ),
+    ] {
+        let (old, new) = (newest(&old), newest(&new));
+        check_change(&old, &new, "");
+        assert!(validate(&old, record).is_ok() && validate(&new, record).is_err(), "{expected}");
+        let found = new.risks(&old, &mut Steps::default()).unwrap();
+        assert!(found.iter().any(|it| it.to_string().contains(expected)), "{expected}: {found:?}");
+        // The reverse is a risk under the level FORWARD.
+        assert_ne!(old.risks(&new, &mut Steps::default()).unwrap(), [], "{expected}");
+        for same in [&old, &new] {
+            assert_eq!(same.risks(same, &mut Steps::default()).unwrap(), [], "{expected}");
+        }
+    }
+
+    let tagged = |count| {
+        let branch = |it| {
+            format!(
+                "{{'type':'object','required':['op'],'properties':{{'op':{{'const':{it}}},'p{it}':{{}}}}}}"
+            )
+        };
+        newest(&closed(&format!(
+            "'oneOf':[{{'type':'null'}},{}]",
+            Vec::from_iter((0..count).map(branch)).join(",")
+        )))
+    };
+    assert_eq!(tagged(201).risks(&tagged(200), &mut Steps::default()).unwrap(), []);
+}
+
+#[test]
 fn warnings_name_the_unchecked_keywords() {
     for (keywords, expected) in [
         ("'properties':{'a':{'pattern':'(?>a)'}}", "#/properties/a: the pattern (?>a) is not checked"),
