@@ -93,6 +93,13 @@ fn a_runbook_repairs_groups() {
     let groups = |flags, expected| {
         check(&shell, &format!("k consumer-groups {flags} 2>&1 | xargs -d '\\n' | tr -s ' '"), expected)
     };
+    for saved in ["Group;Topic;Partition;Offset\r\ng;t;0;2\r\nh;t;0;1\r\n", "g\tt\t0\t2\nh\tt\t0\t1\n"] {
+        fs::write(shell.dir.path().join("saved"), saved).unwrap();
+        groups(
+            "--group g --group h --reset-offsets --from-file saved --dry-run",
+            " GROUP [..] g t 0 2 h t 0 1",
+        );
+    }
     groups("--group g --group h --reset-offsets --from-file plan --execute", " GROUP [..] g t 0 1 h t 0 0");
     groups("--all-groups --all-topics --reset-offsets --shift-by 1 --execute", "[..] g t 0 2 h t 0 1");
     groups("--group g --all-topics --reset-offsets --to-latest", "WARN: No action [..] g t 0 3");

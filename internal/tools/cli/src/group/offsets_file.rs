@@ -5,13 +5,14 @@
 use std::path::Path;
 
 use ottla_client::admin::GroupOffsets;
+use ottla_lean::SortedMap;
 
 use crate::{
     failure::{Failure, Result},
     text::{self, Fallback},
 };
 
-pub const FILE_MIB_MAX: u64 = 64;
+const FILE_MIB_MAX: u64 = 64;
 const COLUMNS_MAX: usize = 1000;
 /// The headings of the offset, in lower case and with only their letters. The second group counts if the first is missing.
 const OFFSET_HEADINGS: [&[&str]; 2] =
@@ -20,9 +21,31 @@ const OFFSET_HEADINGS: [&[&str]; 2] =
 /// A line's number, and its fault.
 type Fault = (usize, &'static str);
 
+/// The offsets of each group.
+pub type Plans = SortedMap<String, GroupOffsets>;
+
+/// The groups that a file may be about.
+#[derive(Clone, Copy, PartialEq)]
+enum Groups<'a> {
+    /// The result has its offsets under the empty name if no column names it.
+    One,
+    /// Without headings, a line may begin with its group, as in Kafka's export. Other lines are about the default.
+    Many { default: Option<&'a str> },
+}
+
 /// Reads the file. Returns its offsets, and their group if a column names it.
 pub fn read(path: &Path) -> Result<(GroupOffsets, Option<String>)> {
-    parse(&text::read_up_to(path, Fallback::Refuse, FILE_MIB_MAX)?).map_err(|(line, fault)| {
+    let (group, offsets) = read_as(path, Groups::One)?.into_iter().next().unwrap_or_default();
+    Ok((offsets, Some(group).filter(|it| !it.is_empty())))
+}
+
+/// Reads a file that may have the offsets of several groups, or none.
+pub fn read_groups(path: &Path, default: Option<&str>) -> Result<Plans> {
+    read_as(path, Groups::Many { default })
+}
+
+fn read_as(path: &Path, groups: Groups<'_>) -> Result<Plans> {
+    parse(&text::read_up_to(path, Fallback::Refuse, FILE_MIB_MAX)?, groups).map_err(|(line, fault)| {
         Failure::usage(format!("{}:{line}: {fault}", path.display())).hint(
             "Each line has a topic, a partition and an offset, as in orders,0,1500. \
              For other columns, begin with headings such as offset,topic,partition,note.",
@@ -50,10 +73,11 @@ enum Line {
 
 impl Columns {
     const USUAL: Self = Self { topic: 0, partition: 1, offset: 2, group: None, count: 3 };
+    const WITH_GROUP: Self = Self { topic: 1, partition: 2, offset: 3, group: Some(0), count: 4 };
 
     fn of_headings(fields: &[&str]) -> Result<Line, &'static str> {
         // A topic can have the name of a heading, but its line also has numbers.
-        if fields.iter().any(|it| it.parse::<i64>().is_ok()) {
+        if fields.iter().any(|it| it.parse().is_ok_and(f64::is_finite)) {
             return Ok(Line::Other);
         }
         let letters = |field: &&str| field.to_lowercase().replace(|it: char| !it.is_alphabetic(), "");
@@ -68,7 +92,7 @@ impl Columns {
         let offset = find(OFFSET_HEADINGS[0])?.map_or_else(|| find(OFFSET_HEADINGS[1]), |at| Ok(Some(at)))?;
         let (topic, partition) = (find(&["topic", "topicname"])?, find(&["partition", "partitionid"])?);
         let group = find(&["group", "groupid", "consumergroup"])?;
-        let count = 1 + fields.iter().rposition(|it| !it.is_empty()).unwrap_or_default();
+        let count = used(fields);
         Ok(match (topic, partition, offset) {
             (Some(topic), Some(partition), Some(offset)) => {
                 Line::Headings(Self { topic, partition, offset, group, count })
@@ -97,14 +121,19 @@ impl Columns {
     }
 }
 
-fn parse(text: &str) -> Result<(GroupOffsets, Option<String>), Fault> {
-    let mut offsets = GroupOffsets::new();
-    let (mut headed, mut first_group) = (None::<(Columns, char)>, None);
+fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
+    let (mut plans, mut headed) = (Plans::new(), None::<(Columns, char)>);
     // A line before the headings is a title. If no headings follow, its fault counts.
     let mut title_fault = None;
     let mut lines = text.lines().flat_map(|line| line.split('\r')).zip(1..);
     while let Some((line, number)) = lines.next() {
-        if line.starts_with('#') || line.starts_with("sep=") {
+        // The name of a group may look like a comment, and may contain other separators.
+        let after_group = [',', ';', '\t'].into_iter().find(|it| {
+            groups != Groups::One
+                && headed.is_none()
+                && Columns::WITH_GROUP.read(&split(line, *it), ',').is_ok()
+        });
+        if after_group.is_none() && (line.starts_with('#') || line.starts_with("sep=")) {
             continue;
         }
         let has_odd_quotes = |line: &str| line.matches('"').count() % 2 == 1;
@@ -118,12 +147,13 @@ fn parse(text: &str) -> Result<(GroupOffsets, Option<String>), Fault> {
         }
         let usual = headed.map(|(_, separator)| separator);
         let mut separators = usual.into_iter().chain(['\t', ';']);
-        let separator = separators.find(|it| split(&row, *it).len() > 1).unwrap_or(',');
+        let separator =
+            after_group.or_else(|| separators.find(|it| split(&row, *it).len() > 1)).unwrap_or(',');
         let fields = split(&row, separator);
         if fields.iter().all(|it| it.is_empty()) {
             continue;
         }
-        if offsets.is_empty() {
+        if plans.is_empty() {
             match Columns::of_headings(&fields).map_err(|fault| (number, fault))? {
                 Line::Headings(columns) => {
                     (headed, title_fault) = (Some((columns, separator)), None);
@@ -136,32 +166,47 @@ fn parse(text: &str) -> Result<(GroupOffsets, Option<String>), Fault> {
                 Line::Incomplete(_) | Line::Other => {}
             }
         }
-        let columns = headed.map_or(Columns::USUAL, |(columns, _)| columns);
+        let has_group = groups != Groups::One && used(&fields) == Columns::WITH_GROUP.count;
+        let unheaded = if has_group { Columns::WITH_GROUP } else { Columns::USUAL };
+        let columns = headed.map_or(unheaded, |(columns, _)| columns);
         let (topic, partition, offset) = match columns.read(&fields, separator) {
             Ok(values) => title_fault.map_or(Ok(values), Err)?,
-            Err(fault) if offsets.is_empty() && headed.is_none() => {
+            Err(fault) if plans.is_empty() && headed.is_none() => {
                 title_fault.get_or_insert((number, fault));
                 continue;
             }
             Err(fault) => return Err((number, fault)),
         };
-        if let Some(group) = columns.group.and_then(|at| fields.get(at))
-            && first_group.get_or_insert_with(|| group.to_string()) != group
-        {
-            return Err((number, "an earlier line is about another group; keep the lines of one group"));
-        }
+        let named = columns.group.and_then(|at| fields.get(at)).map(|it| it.replace("\"\"", "\""));
+        let group = match (groups, plans.keys().next()) {
+            (Groups::One, Some(first)) if named.as_ref().is_some_and(|it| it != first) => {
+                return Err((number, "an earlier line is about another group; keep the lines of one group"));
+            }
+            (Groups::One, first) => named.or(first.cloned()).unwrap_or_default(),
+            (Groups::Many { default }, _) => {
+                let fault = "this line names no group; begin it with its group, or give one --group";
+                named.filter(|it| !it.is_empty()).or(default.map(String::from)).ok_or((number, fault))?
+            }
+        };
+        let offsets = plans.entry(group).or_default();
         if offsets.insert((topic.into(), partition), offset).is_some_and(|earlier| earlier != offset) {
             return Err((number, "an earlier line gives this partition another offset"));
         }
     }
-    if offsets.is_empty() {
-        return Err(title_fault.unwrap_or((1, "the file has no offsets")));
+    match title_fault {
+        Some(fault) => Err(fault),
+        None if plans.is_empty() && groups == Groups::One => Err((1, "the file has no offsets")),
+        None => Ok(plans),
     }
-    Ok((offsets, first_group.filter(|it| !it.is_empty())))
+}
+
+/// The number of fields without the empty ones at the end.
+fn used(fields: &[&str]) -> usize {
+    fields.iter().rposition(|it| !it.is_empty()).map_or(0, |last| last + 1)
 }
 
 /// Splits a row at the separators outside of quotes.
-pub fn split(row: &str, separator: char) -> Vec<&str> {
+fn split(row: &str, separator: char) -> Vec<&str> {
     let mut is_quoted = false;
     let fields = row.splitn(COLUMNS_MAX, |char| {
         is_quoted ^= char == '"';
@@ -173,6 +218,38 @@ pub fn split(row: &str, separator: char) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(text: &str) -> Result<GroupOffsets, Fault> {
+        super::parse(text, Groups::One).map(|it| it.into_iter().next().unwrap().1)
+    }
+
+    #[test]
+    fn a_file_for_kafkas_script_may_have_several_groups() {
+        let read = |text: &str, default| {
+            let plans = super::parse(text, Groups::Many { default })?;
+            let lines = plans.iter().flat_map(|(group, offsets)| {
+                offsets
+                    .iter()
+                    .map(move |((topic, number), offset)| format!("{group} {topic} {number} {offset}"))
+            });
+            Ok::<_, Fault>(Vec::from_iter(lines).join("|"))
+        };
+        for (text, default, expected) in [
+            ("g,a,0,5\nh,a,0,7", None, "g a 0 5|h a 0 7"),
+            ("sep=;\r\ng;a;0;5;\r\n;;;;\r\nh;a;0;7;", None, "g a 0 5|h a 0 7"),
+            ("g\ta\t0\t5\nb\t1\t7", Some("g"), "g a 0 5|g b 1 7"),
+            ("May\nOffset;Group;Topic;Partition\n5;g;a;0\n7;h;a;0", Some("g"), "g a 0 5|h a 0 7"),
+            ("a\t0\t1500\t7\t3", Some("g"), "g a 0 1500"),
+            ("# saved\n#g;x,a,0,5\n\"h,\"\"y\"\"z\",a,0,7", None, "#g;x a 0 5|h,\"y\"z a 0 7"),
+            ("\n", None, ""),
+        ] {
+            assert_eq!(read(text, default).as_deref(), Ok(expected), "{text:?}");
+        }
+        for text in ["g,a,0,5\na,1,5", "g,a,0,5\ng,a,1,1,500", "g;a;0;5\ng;a;1;1.500", "g,a,0,5\ng,a,0,6"] {
+            assert_eq!(read(text, None).unwrap_err().0, 2, "{text:?}");
+        }
+        assert_eq!(read("g;a;0.0;5.0", None), Err((1, "the partition is not a whole number")));
+    }
 
     #[test]
     fn files_are_read_as_people_save_them() {
@@ -190,7 +267,7 @@ mod tests {
             "GROUP,TOPIC,PARTITION,CURRENT-OFFSET,LOG-END-OFFSET\ng,a,0,1500,1600\ng,b,2,7,9",
             "topic,partition,committed,new\na,0,1,1500\nb,2,1,7",
         ] {
-            assert_eq!(parse(text).map(|it| it.0).as_ref(), Ok(&expected), "{text:?}");
+            assert_eq!(parse(text).as_ref(), Ok(&expected), "{text:?}");
         }
     }
 
@@ -226,7 +303,7 @@ mod tests {
         #[test]
         fn any_text_gives_offsets_or_a_line(text in "[a0-9,;\t\r\n\"# é-]{0,40}") {
             match parse(&text) {
-                Ok((offsets, _)) => assert!(!offsets.is_empty() && offsets.values().all(|it| *it >= 0)),
+                Ok(offsets) => assert!(!offsets.is_empty() && offsets.values().all(|it| *it >= 0)),
                 Err((line, _)) => assert!(line <= 1 + text.matches(['\r', '\n']).count()),
             }
         }

@@ -3,13 +3,8 @@
 use std::path::Path;
 
 use ottla_cli::group::{Selection, is_missing, lag, offsets_file, reset::selections, selected};
-use ottla_cli_base::{
-    position::Position,
-    terminal,
-    text::{self, Fallback},
-};
+use ottla_cli_base::{position::Position, terminal};
 use ottla_client::{Admin, admin::GroupOffsets};
-use ottla_lean::SortedMap;
 
 use super::print_error;
 use crate::{
@@ -26,8 +21,7 @@ enum Target {
     Shift(i64),
     /// The committed offset, or the end if there is none.
     Current,
-    /// The offsets of each group.
-    File(SortedMap<String, GroupOffsets>),
+    File(offsets_file::Plans),
 }
 
 pub async fn run(admin: &Admin, ids: Vec<&str>, topics: &[Selection], args: &Args) -> Result {
@@ -100,7 +94,11 @@ fn target(args: &Args) -> Result<Target> {
         "by-duration" => time(value)
             .filter(|_| value.starts_with(['P', 'p']))
             .ok_or_else(|| usage("--by-duration needs a duration such as PT15M or P7D"))?,
-        _ => Target::File(read_plans(value, &args.values("group"))?),
+        _ => {
+            let groups = args.values("group");
+            let only = if let [group] = groups[..] { Some(group) } else { None };
+            Target::File(offsets_file::read_groups(Path::new(value), only)?)
+        }
     })
 }
 
@@ -155,30 +153,6 @@ async fn within_logs(admin: &Admin, mut plan: GroupOffsets) -> Result<GroupOffse
         }
     }
     Ok(plan)
-}
-
-/// Reads the output of `--export`. For a single group, the lines need not name it.
-fn read_plans(path: &str, groups: &[&str]) -> Result<SortedMap<String, GroupOffsets>> {
-    let text = text::read_up_to(Path::new(path), Fallback::Refuse, offsets_file::FILE_MIB_MAX)?;
-    let mut plans = SortedMap::<_, GroupOffsets>::new();
-    for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()) {
-        let fault = || {
-            usage(format!(
-                "{path}:{number}: write GROUP,TOPIC,PARTITION,OFFSET. With one --group, GROUP is optional"
-            ))
-        };
-        let fields = offsets_file::split(line, ',');
-        let ((&[group, topic, partition, offset], _) | (&[topic, partition, offset], &[group])) =
-            (&fields[..], groups)
-        else {
-            return Err(fault());
-        };
-        let (Ok(partition), Ok(offset @ 0..)) = (partition.parse(), offset.parse::<i64>()) else {
-            return Err(fault());
-        };
-        plans.entry(group.replace("\"\"", "\"")).or_default().insert((topic.into(), partition), offset);
-    }
-    Ok(plans)
 }
 
 fn csv_cell(text: &str) -> String {
