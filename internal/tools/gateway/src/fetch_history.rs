@@ -1,6 +1,6 @@
 //! The state that a connection keeps between the fetches of an old client.
 
-use std::{collections::HashMap, hash::BuildHasher, sync::Arc};
+use std::{collections::HashMap, hash::BuildHasher, sync::Arc, time::Duration};
 
 use ottla_budget::{Budget, Reservation};
 use parking_lot::Mutex;
@@ -9,12 +9,36 @@ use parking_lot::Mutex;
 const GAPS_INCLUDED: usize = 64;
 /// The memory of a further gap.
 const GAP_BYTES: usize = 128;
+/// A response holds its memory until the client has taken it. That should take about this long.
+const SEND_TIME: Duration = Duration::from_secs(1);
+/// The first and the smallest response have this fraction of the largest size.
+const FIRST_DIVISOR: usize = 16;
+const SMALLEST_DIVISOR: usize = 128;
 
 /// The state of a connection between fetches.
 #[derive(Default)]
 pub(crate) struct FetchHistory {
     pub(crate) count: usize,
     pub(crate) gaps: Arc<Mutex<Gaps>>,
+    /// The size of a response that suits the client's speed, once that is known.
+    suitable_bytes: Option<usize>,
+}
+
+impl FetchHistory {
+    /// How many bytes of records to fetch next. Only a client that has proved quick gets `most`.
+    pub(crate) fn bytes_max(&self, most: usize) -> usize {
+        self.suitable_bytes.unwrap_or(most / FIRST_DIVISOR).clamp(most / SMALLEST_DIVISOR, most)
+    }
+
+    /// Notes how long the client has needed for a response, for which the gateway has fetched up to `bytes_max`.
+    pub(crate) fn note_sent(&mut self, bytes_max: usize, bytes: usize, time: Duration) {
+        if time > SEND_TIME {
+            self.suitable_bytes =
+                Some((bytes.min(bytes_max) as f64 * SEND_TIME.div_duration_f64(time)) as usize);
+        } else if bytes >= bytes_max / 8 {
+            self.suitable_bytes = Some(2 * bytes_max);
+        }
+    }
 }
 
 /// For each partition, the last range of offsets that had no records for the client.
@@ -51,5 +75,25 @@ impl Gaps {
 
     fn key(&self, topic: &str, partition: i32) -> u64 {
         self.ranges.hasher().hash_one((topic, partition))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_follow_the_speed_of_the_client() {
+        let mut history = FetchHistory::default();
+        // Returns the next size in KiB.
+        let mut send = |kib: usize, seconds| {
+            history.note_sent(history.bytes_max(4 << 20), kib << 10, Duration::from_secs(seconds));
+            history.bytes_max(4 << 20) >> 10
+        };
+        assert_eq!(
+            [1, 256, 512, 1024, 2048, 4096].map(|kib| send(kib, 0)),
+            [256, 512, 1024, 2048, 4096, 4096]
+        );
+        assert_eq!([send(4096, 32), send(128, 60), send(32, 1)], [128, 32, 64]);
     }
 }

@@ -12,6 +12,7 @@ use ottla_protocol::{
 };
 use ottla_records::{ConvertError, MessageFormat, Offset};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{NEWEST_OLD_ERROR, fetched_records::Wanted, known_error, partition_map::PartitionMap};
 use crate::{
@@ -28,19 +29,24 @@ use crate::{
 pub(super) const VERSION: i16 = 10;
 /// The first version whose clients expect a limit for the whole response, and change the order of partitions (KIP-74).
 const ROTATES_FROM: i16 = 3;
-/// The gateway asks for at most this many bytes of records, and for less if its budget is small.
+/// The gateway asks for at most this many bytes of records, and for less if its budget is small or the client is slow.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// How often one request is repeated to pass a gap. The client's next request goes on from there.
 const REPEATS_MAX: usize = 32;
 
 pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head) -> Result {
     let request = connection.request(&call, head).await?;
-    let response = hurry(request.pool(), Box::pin(fetch(connection, &call, &request))).await?;
+    let most = RESPONSE_BYTES_MAX.min(connection.shared.memory.fetch_bytes_max);
+    let bytes_max = connection.fetches.bytes_max(most);
+    let response = hurry(request.pool(), Box::pin(fetch(connection, &call, &request, bytes_max))).await?;
     drop(request);
-    connection.client.send(response).await
+    let (bytes, since) = (response.bytes().len(), Instant::now());
+    connection.client.send(response).await?;
+    connection.fetches.note_sent(bytes_max, bytes, since.elapsed());
+    Ok(())
 }
 
-async fn fetch(connection: &mut Connection, call: &Call, request: &Frame) -> Result<Frame> {
+async fn fetch(connection: &mut Connection, call: &Call, request: &Frame, bytes_max: usize) -> Result<Frame> {
     let mut repeats = 0;
     loop {
         connection.fetches.count = connection.fetches.count.wrapping_add(1);
@@ -51,6 +57,7 @@ async fn fetch(connection: &mut Connection, call: &Call, request: &Frame) -> Res
             gaps: connection.fetches.gaps.clone(),
             turn: connection.fetches.count,
             repeats,
+            bytes_max,
         });
         let same = attempt.clone();
         connection.ask(request.bytes().len(), Arc::new(move |allowance| same.request(allowance))).await?;
@@ -77,12 +84,14 @@ struct Attempt {
     /// Selects the partition that comes first.
     turn: usize,
     repeats: usize,
+    /// The limit for the records from the broker.
+    bytes_max: usize,
 }
 
 impl Attempt {
     fn request(&self, allowance: &mut Allowance) -> Result<Vec<u8>> {
         let mut request: FetchRequest = allowance.request(&self.request)?;
-        request.max_bytes = request.max_bytes.min(self.bytes_max() as i32);
+        request.max_bytes = request.max_bytes.min(self.bytes_max as i32);
         request.min_bytes = request.min_bytes.min(request.max_bytes);
         if self.repeats > 0 {
             request.max_wait_ms = 0;
@@ -122,7 +131,7 @@ impl Attempt {
         }
         let mut response: FetchResponse = allowance.response(frame, VERSION)?;
         // Records can grow in the conversion.
-        let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(2 * self.bytes_max());
+        let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(2 * self.bytes_max);
         let (mut bytes, mut has_error, mut has_more) = (0, false, false);
         for topic in &mut response.responses {
             for partition in &mut topic.partitions {
@@ -173,10 +182,6 @@ impl Attempt {
             return Ok(Vec::new());
         }
         allowance.for_client(&self.call, &response)
-    }
-
-    fn bytes_max(&self) -> usize {
-        RESPONSE_BYTES_MAX.min(self.shared.memory.fetch_bytes_max)
     }
 }
 

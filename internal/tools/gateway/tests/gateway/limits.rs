@@ -47,6 +47,16 @@ fn a_conversion_gets_more_memory_up_to_the_budget() {
 }
 
 #[test]
+fn a_consumer_gets_large_responses_only_after_it_has_taken_small_ones() {
+    let (cluster, _gateway, mut client) = start(1);
+    let value = "a".repeat(10_000);
+    (0..60).for_each(|_| _ = cluster.append("t", 0, &[record(&value)]));
+    let mut count = || read(fetched(client.call(0, &fetch(&[0], 1 << 20)))).len();
+    assert_eq!(count(), 3);
+    assert!((0..100).any(|_| count() == 52));
+}
+
+#[test]
 fn large_requests_take_turns_and_announced_sizes_block_nobody() {
     let (cluster, gateway, _) = start(1);
     let value = "a".repeat(900_000);
