@@ -227,7 +227,10 @@ impl Store {
                 (block_on(conformance::read(log.clone(), ReadRequest::new(offset, 1 << 20)))?, offset);
             for batch in Batches::new(conformance::bytes(&read)).map_while(Result::ok) {
                 batch.check_crc().unwrap();
+                // A repair ends a log with a marker of no producer.
+                let is_filler = batch.header().is_control() && !batch.header().has_producer_id();
                 let records = batch.records().unwrap().filter_map(|record| record.unwrap().value);
+                let records = records.filter(|_| !is_filler);
                 values.extend(records.map(|value| str::from_utf8(value).unwrap().to_owned()));
                 offset = batch.header().next_offset();
             }
