@@ -1,16 +1,23 @@
 //! `ottla kafka-image`: the commands behind the entry scripts of the image `ottla-kafka`. People do not call them.
 
-use std::{env, process::ExitCode};
+use std::{
+    env,
+    net::{Ipv4Addr, Ipv6Addr, TcpListener},
+    process::{self, ExitCode},
+    sync::Arc,
+};
 
 use clap::Parser;
-use ottla_image::{Container, Entry, Findings, Start};
+use ottla_image::{Container, Entry, Findings, Meeting, Start};
 use ottla_server::config::EXIT_CODE;
 
 use crate::{
     glibc,
-    output::{STDERR, STDOUT},
+    output::{FlushAtExit, STDERR, STDOUT},
     serve, service,
 };
+
+const ZOOKEEPER_PORT: u16 = 2181;
 
 #[derive(Debug, Parser)]
 #[command(name = "ottla kafka-image")]
@@ -23,6 +30,8 @@ pub enum Command {
     Redpanda { flags: Vec<String> },
     /// Print the setting that `rpk cluster config set` changes for a property, or fail.
     RedpandaSetting { property: String },
+    /// Stand in for ZooKeeper, so that brokers notice each other.
+    Zookeeper,
     /// Store users before the broker starts.
     AddScram {
         /// The broker's server.properties
@@ -52,6 +61,7 @@ impl Command {
                 println!("{setting}");
                 ExitCode::SUCCESS
             }
+            Self::Zookeeper => stand_in_for_zookeeper(),
             Self::AddScram { config, name, credentials } => {
                 let entry =
                     if config.is_some() { Entry::ServerStart(config.as_slice()) } else { Entry::Launch };
@@ -73,19 +83,47 @@ fn start(entry: Entry<'_>) -> ExitCode {
     glibc::release_large_buffers();
     service::ignore_hangup();
     let mut findings = Findings::default();
-    let Some(Start { config, ports }) = ottla_image::prepare(&Container::of_process(), entry, &mut findings)
+    let Some(Start { config, ports, peers }) =
+        ottla_image::prepare(&Container::of_process(), entry, &mut findings)
     else {
         findings.refusals.iter().for_each(|reason| STDERR.say(&format!("ottla: {reason}")));
         return ExitCode::from(EXIT_CODE);
     };
     warn(&findings.warnings);
     service::ignore_children();
-    serve::serve(config, || {
+    let peers = peers.map(Arc::new);
+    peers.iter().for_each(|it| it.watch(report));
+    let held = peers.clone();
+    let before_serving = move || held.iter().for_each(|it| it.before_serving());
+    serve::serve(config, before_serving, |broker| {
+        peers.iter().for_each(|it| it.serves(broker));
         warn(&ports.open());
         if let Entry::Redpanda(_) = entry {
             STDOUT.say("For tools that wait for Redpanda's log: Successfully started Redpanda!");
         }
     })
+}
+
+fn report(meeting: Meeting) {
+    match meeting {
+        Meeting::Warning(warning) => warn(&[warning]),
+        // An orderly stop would still acknowledge the pending records.
+        Meeting::Refusal(reason) => {
+            STDERR.say(&format!("ottla: this new broker stops, because {reason}"));
+            drop(FlushAtExit);
+            process::exit(EXIT_CODE.into());
+        }
+    }
+}
+
+fn stand_in_for_zookeeper() -> ExitCode {
+    let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, ZOOKEEPER_PORT))
+        .or_else(|_| TcpListener::bind((Ipv4Addr::UNSPECIFIED, ZOOKEEPER_PORT)));
+    match listener {
+        Ok(listener) => ottla_image::serve_as_zookeeper(&listener),
+        Err(error) => STDERR.say(&format!("ottla: cannot open port {ZOOKEEPER_PORT}: {error}")),
+    }
+    ExitCode::FAILURE
 }
 
 fn warn(warnings: &[String]) {

@@ -114,7 +114,7 @@ fn serve(args: ServeArgs) -> ExitCode {
     if shows_config {
         return show(&config);
     }
-    serve::serve(config, || {})
+    serve::serve(config, || {}, |_| {})
 }
 
 fn show(config: &Config) -> ExitCode {

@@ -2,7 +2,7 @@
 
 use std::{process::ExitCode, sync::Arc};
 
-use ottla_engine::LogLevels;
+use ottla_engine::{Broker, LogLevels};
 use ottla_lean::task::spawn;
 use ottla_network::runtime::block_on;
 use ottla_server::{Error, Parts, Server, config::Config};
@@ -15,13 +15,25 @@ use tokio::{
 
 use crate::{glibc, log, output::STDERR, program_pages, service, start_output};
 
+struct Hooks<'a> {
+    before_serving: Box<dyn FnOnce() + Send>,
+    when_ready: WhenReady<'a>,
+}
+
+type WhenReady<'a> = Box<dyn FnOnce(&Arc<Broker>) + 'a>;
+
 /// Runs the broker until it gets SIGTERM or SIGINT, or until storage fails.
-pub fn serve(config: Config, when_ready: impl FnOnce()) -> ExitCode {
+pub fn serve(
+    config: Config,
+    before_serving: impl FnOnce() + Send + 'static,
+    when_ready: impl FnOnce(&Arc<Broker>),
+) -> ExitCode {
     glibc::share_heap_if_small(config.settings.memory_budget);
     let causes = config.provider_warnings();
     let is_in_cluster = ottla_server::cluster::is_configured(&config).unwrap_or(false);
     let volume = (config.image.is_some() && !is_in_cluster).then(|| config.data.clone());
-    match run_on_this_thread(config, Box::new(when_ready)) {
+    let hooks = Hooks { before_serving: Box::new(before_serving), when_ready: Box::new(when_ready) };
+    match run_on_this_thread(config, hooks) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let message = error.to_string();
@@ -39,23 +51,21 @@ pub fn serve(config: Config, when_ready: impl FnOnce()) -> ExitCode {
     }
 }
 
-fn run_on_this_thread(config: Config, when_ready: Box<dyn FnOnce() + '_>) -> Result<(), Error> {
+fn run_on_this_thread(config: Config, hooks: Hooks<'_>) -> Result<(), Error> {
     let log_levels = log::start();
     raise_file_limit();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::System)?;
-    block_on(&runtime, run(config, log_levels, when_ready))
+    block_on(&runtime, run(config, log_levels, hooks))
 }
 
-async fn run(
-    config: Config,
-    log_levels: Arc<dyn LogLevels>,
-    when_ready: Box<dyn FnOnce() + '_>,
-) -> Result<(), Error> {
+async fn run(config: Config, log_levels: Arc<dyn LogLevels>, hooks: Hooks<'_>) -> Result<(), Error> {
+    let Hooks { before_serving, when_ready } = hooks;
     service::reload_at_hangup().map_err(Error::System)?;
     // A signal may follow the first answer at once. Until then, it ends the process, so that a long recovery can be interrupted.
     let ((registered, signals), runtime) = (oneshot::channel(), Handle::current());
     let register = move || {
+        before_serving();
         let _inside = runtime.enter();
         drop(registered.send([SignalKind::terminate(), SignalKind::interrupt()].map(signal)));
     };
@@ -68,7 +78,7 @@ async fn run(
     ottla_engine::headroom(server.broker().env()).trim_with(glibc::trim_heaps);
     log::report_dropped_lines(server.broker());
     start_output::print(server.description(), server.broker());
-    when_ready();
+    when_ready(server.broker());
     service::report_ready();
     spawn(program_pages::unmap_soon());
     tokio::select! {

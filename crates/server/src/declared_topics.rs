@@ -40,13 +40,20 @@ pub async fn create(
     declared: &[DeclaredTopic],
     command_flags: &str,
 ) -> Result<(), NotCreated> {
+    let mut declared = Vec::from_iter(declared);
     loop {
-        match create_missing(broker, declared, command_flags).await {
+        match create_missing(broker, &declared, command_flags).await {
             // Another broker of the cluster has the same declarations, and was faster.
             Err(NotCreated { error: CreateError::Exists(name), .. })
                 if broker.controller().catch_up().await.is_ok()
                     && broker.ownership().may_lag()
                     && broker.topics().named(&name).is_some() => {}
+            // Only the image's KAFKA_CREATE_TOPICS declares topics in a variable.
+            Err(refused) if matches!(refused.place, Place::Variable(_)) && !refused.is_of_storage() => {
+                // No condition: the original image starts without the topic too.
+                tracing::warn!("{refused}");
+                declared.retain(|it| it.name != refused.name);
+            }
             outcome => return outcome,
         }
     }
@@ -54,14 +61,14 @@ pub async fn create(
 
 async fn create_missing(
     broker: &Arc<Broker>,
-    declared: &[DeclaredTopic],
+    declared: &[&DeclaredTopic],
     command_flags: &str,
 ) -> Result<(), NotCreated> {
     let topics = broker.topics();
     let new = declared.iter().filter(|it| topics.named(&it.name).is_none());
     let new_views: HashSet<_> = new.filter_map(|it| it.settings.view_name()).collect();
     let mut missing = Vec::new();
-    for declared in declared {
+    for &declared in declared {
         match topics.named(&declared.name) {
             Some(topic) => {
                 if let Some(difference) = difference(declared, topic, &broker.settings(), command_flags) {

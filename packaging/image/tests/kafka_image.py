@@ -156,6 +156,9 @@ def test_a_volume_that_belongs_to_root(host: Host) -> None:
     (volume / "state.db").touch()
     assert "has Ottla's data" in broker.refusal()
     (volume / "state.db").unlink()
+    assert 'give the service `user: "0"`' in broker.refusal()
+    # The first start writes where release 0.5.0 did.
+    broker.command = ["sh", "-c", "test -e /tmp/kafka-logs/state.db || export OTTLA_SET_DATA=/tmp/kafka-logs; exec /etc/kafka/docker/run"]
     for script in "ottla topic create kept", "ottla topic describe kept":
         start(broker).shell(f"{script}; test -f /tmp/kafka-logs/state.db")
         broker.wait_for_log("is lost when the container is removed")
@@ -169,6 +172,19 @@ def test_leftover_variables_of_bitnami(host: Host) -> None:
     broker.wait_for_log("warning: KAFKA_CFG_NUM_PARTITIONS")
 
 
+def test_variables_that_apaches_image_ignores(host: Host) -> None:
+    env = {
+        "CUSTOM_INIT_SCRIPT": "exit 1",
+        "KAFKA_CFG_LISTENERS": "SSL://:9093",
+        "KAFKA_CREATE_TOPICS": "a:many:1,b:1:1,huge:200000:1",
+        "KAFKA_SASL_ENABLED_MECHANISM": "PLAIN",
+    }
+    broker = start(Container(host, "ottla-kafka", SINGLE_NODE | env | {"OTTLA_SET_MEMORY": "64MiB"}))
+    equal(broker.shell("ottla health >&2; kafka-topics --list --exclude-internal"), "b\n")
+    for warning in "KAFKA_CFG_LISTENERS", "a:many:1", "cannot create the topic huge", "ignores KAFKA_SASL_ENABLED_MECHANISM,":
+        broker.wait_for_log(warning)
+
+
 def test_refusals(host: Host) -> None:
     volumes = {it: host.directory({"meta.properties": "version=1\n"}, owner=1000) for it in ("/var/lib/kafka/data", "/tmp/kafka-logs")}
     broker = Container(host, "ottla-kafka", SINGLE_NODE, volumes=volumes)
@@ -177,10 +193,7 @@ def test_refusals(host: Host) -> None:
         ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:9093", "several nodes"),
         ("KAFKA_PROCESS_ROLES=controller", "needs other nodes"),
         ("KAFKA_LOG_DIRS=/var/lib/kafka/data", "Apache Kafka's files"),
-        ("KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN", "concerns security"),
-        ("KAFKA_CFG_LISTENERS=SSL://:9093", "concerns security"),
-        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME=a", "concerns security"),
-        ("KAFKA_CREATE_TOPICS=a:many:1", 'KAFKA_CREATE_TOPICS: invalid value "many"'),
+        ("KAFKA_NUM_PARTITIONS=many", 'KAFKA_NUM_PARTITIONS: invalid value "many"'),
     ]:
         errors = broker.exec("/etc/kafka/docker/run", variable, code=2)
         assert expected in errors, errors

@@ -58,7 +58,8 @@ def test_users_of_jaas_and_of_the_entry_script(host: Host) -> None:
         "KAFKA_OPTS": "-Djava.security.auth.login.config=/jaas",
         "KAFKA_SASL_ENABLED_MECHANISMS": "PLAIN,SCRAM-SHA-256",
     }
-    script = """kafka-storage format -t id -c /etc/kafka/kafka.properties --add-scram='SCRAM-SHA-256=[name=cy,password=c]'
+    script = """zookeeper-server-start.sh -daemon zookeeper.properties; cub zk-ready localhost:2181 60
+        kafka-storage format -t id -c /etc/kafka/kafka.properties --add-scram='SCRAM-SHA-256=[name=cy,password=c]'
         kafka-configs.sh --zookeeper zk:2181 --alter --add-config 'SCRAM-SHA-256=[password=d]' --entity-type users --entity-name di
         exec start-kafka.sh"""
     files = {"/jaas": f'KafkaServer {{ {PLAIN} user_ann="a" user_di="unused"; }};'}
@@ -72,6 +73,20 @@ def test_users_of_jaas_and_of_the_entry_script(host: Host) -> None:
     broker.shell("ottla user remove cy --yes -X sasl.mechanism=PLAIN -X sasl.username=ann -X sasl.password=a")
     broker.stop()
     assert not logs_in(start(broker), "SCRAM-SHA-256", "cy", "c") and logs_in(broker, "SCRAM-SHA-256", "di", "d")
+
+
+def test_wurstmeisters_init_script(host: Host) -> None:
+    env = {
+        "CUSTOM_INIT_SCRIPT": f"""echo 'KafkaServer {{ {PLAIN} user_ann="a"; }};' > /tmp/jaas
+            echo sasl.enabled.mechanisms=PLAIN >> $KAFKA_HOME/config/server.properties
+            export KAFKA_OPTS=-Djava.security.auth.login.config=/tmp/jaas; apk add curl""",
+        "KAFKA_LISTENERS": "SASL_PLAINTEXT://:9092",
+        "KAFKA_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-256",
+        "KAFKA_ZOOKEEPER_CONNECT": "localhost:2181",
+    }
+    broker = start(Container(host, "ottla-kafka", env))
+    assert logs_in(broker, "PLAIN", "ann", "a")
+    broker.wait_for_log("CUSTOM_INIT_SCRIPT has failed with the exit code 127")
 
 
 def test_the_printed_command_imports_kafkas_files(host: Host) -> None:

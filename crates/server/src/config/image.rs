@@ -4,14 +4,15 @@
 //! protected listener with an open one. The crate `ottla-image` handles Kafka's other variables.
 
 use std::{
+    collections::HashSet,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
 
-use ottla_engine::settings::generated_file;
+use ottla_engine::{metric_name, settings::generated_file};
 
-use super::{ConfigError, DeclaredTopic, Host, Place, Placed, layer::Layer, topics};
+use super::{ConfigError, DeclaredTopic, Host, Place, Placed, layer::Layer};
 
 const IMAGE: &str = "OTTLA_IMAGE";
 const CREATE_TOPICS: &str = "KAFKA_CREATE_TOPICS";
@@ -82,8 +83,18 @@ impl Image {
         if let Some(list) = variable(machine, CREATE_TOPICS).filter(|_| self.replaces_kafka) {
             let separators = variable(machine, "KAFKA_CREATE_TOPICS_SEPARATOR").unwrap_or_else(|| ",".into());
             let entries = list.split(|it| separators.contains(it)).map(str::trim).filter(|it| !it.is_empty());
-            layer.topics = entries.map(topic).collect::<Result<_, _>>()?;
-            topics::check_names(&layer.topics)?;
+            let mut names = HashSet::new();
+            // A wrong entry does not stop the broker of wurstmeister's image, and other images ignore the variable.
+            for entry in entries {
+                match topic(entry) {
+                    Ok(topic) if names.insert(metric_name(&topic.name)) => layer.topics.push(topic),
+                    Ok(topic) => layer.notes.push(format!(
+                        "{CREATE_TOPICS}: {} repeats an earlier name, so this entry is ignored",
+                        topic.name
+                    )),
+                    Err(error) => layer.notes.push(format!("{error}. The topic {entry:?} is not created")),
+                }
+            }
         }
         Ok(layer)
     }

@@ -15,6 +15,25 @@ pub const OWN_FILE: &str = "/opt/bitnami/kafka/config/server.properties";
 pub const CLIENT_FILES: [&str; 2] =
     ["/opt/bitnami/kafka/config/producer.properties", "/opt/bitnami/kafka/config/consumer.properties"];
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
+/// The names that Bitnami also reads without `CFG`.
+const OLD_NAMES: [&str; 16] = [
+    "ADVERTISED_LISTENERS",
+    "AUTO_CREATE_TOPICS_ENABLE",
+    "BROKER_ID",
+    "CONTROLLER_QUORUM_VOTERS",
+    "DEFAULT_REPLICATION_FACTOR",
+    "DELETE_TOPIC_ENABLE",
+    "INTER_BROKER_LISTENER_NAME",
+    "LISTENERS",
+    "LISTENER_SECURITY_PROTOCOL_MAP",
+    "LOG_DIRS",
+    "LOG_RETENTION_BYTES",
+    "LOG_RETENTION_HOURS",
+    "LOG_SEGMENT_BYTES",
+    "MESSAGE_MAX_BYTES",
+    "NODE_ID",
+    "NUM_PARTITIONS",
+];
 
 /// Whether the container was written for Bitnami's image.
 pub fn is_expected(container: &Container) -> bool {
@@ -59,58 +78,74 @@ pub fn is_origin(origin: &Origin) -> bool {
 pub fn settings<'a>(container: &'a Container, findings: &mut Findings) -> Vec<(&'a str, String, &'a str)> {
     let mut settings = Vec::new();
     for (variable, value) in container.variables() {
-        let Some(name) = variable.strip_prefix(PREFIX) else { continue };
+        let Some(name) = setting_of(variable) else { continue };
         if is_for_apache(container) {
-            report_leftover(name, value, findings);
+            report_leftover(container, variable, value, findings);
         } else {
-            let name = name.to_lowercase().replace('_', ".");
-            settings.push((
-                variable,
-                name.replace("sasl.ssl", "sasl_ssl").replace("sasl.plaintext", "sasl_plaintext"),
-                value,
-            ));
+            settings.push((variable, name, value));
         }
     }
     settings
 }
 
+pub fn setting_of(variable: &str) -> Option<String> {
+    let name = variable.strip_prefix(PREFIX)?.to_lowercase().replace('_', ".");
+    Some(name.replace("sasl.ssl", "sasl_ssl").replace("sasl.plaintext", "sasl_plaintext"))
+}
+
 /// Whether a variable without `CFG` yields to the one with it. Bitnami lets only some old names win.
 pub fn overrides(container: &Container, variable: &str) -> bool {
     let name = variable.strip_prefix("KAFKA_").unwrap_or(variable);
-    let old_names = [
-        "ADVERTISED_LISTENERS",
-        "AUTO_CREATE_TOPICS_ENABLE",
-        "BROKER_ID",
-        "CONTROLLER_QUORUM_VOTERS",
-        "DEFAULT_REPLICATION_FACTOR",
-        "DELETE_TOPIC_ENABLE",
-        "INTER_BROKER_LISTENER_NAME",
-        "LISTENERS",
-        "LISTENER_SECURITY_PROTOCOL_MAP",
-        "LOG_DIRS",
-        "LOG_RETENTION_BYTES",
-        "LOG_RETENTION_HOURS",
-        "LOG_SEGMENT_BYTES",
-        "MESSAGE_MAX_BYTES",
-        "NODE_ID",
-        "NUM_PARTITIONS",
-    ];
     !is_for_apache(container)
-        && !old_names.contains(&name)
+        && !OLD_NAMES.contains(&name)
         && container.variable(&format!("{PREFIX}{name}")).is_some()
 }
 
-fn report_leftover(name: &str, value: &str, findings: &mut Findings) {
-    let advice = format!(
-        "{PREFIX}{name} is for Bitnami's image, but KAFKA_PROCESS_ROLES is for Apache's: rename it to KAFKA_{name}, or remove it"
-    );
-    let text = format!("{name}={}", value.to_uppercase());
-    let parts = ["AUTH", "ACL", "SUPER_USERS", "PRINCIPAL", "TOKEN", "PASSWORD", "SECURITY_PROVIDERS"];
-    if ["SSL", "TLS", "SASL"].iter().any(|it| text.contains(it)) || parts.iter().any(|it| name.contains(it)) {
-        findings.refuse(format!("{advice}. It concerns security, so the broker does not ignore it"));
-    } else {
-        findings.warn(format!("{advice}. The broker ignores it"));
+/// Whether the original image may ignore a variable because it has the prefix of another image.
+pub fn may_be_ignored(container: &Container, variable: &str) -> bool {
+    if !is_expected(container) {
+        return false;
     }
+    // The images of Confluent and wurstmeister need this variable, and Bitnami's accepts it.
+    if container.variable("KAFKA_ZOOKEEPER_CONNECT").is_none() {
+        return !variable.starts_with(PREFIX)
+            && variable.strip_prefix("KAFKA_").is_some_and(|name| !OLD_NAMES.contains(&name));
+    }
+    // The setup may be for Bitnami's image after all, and must then keep its protection.
+    let protects = |(name, value): (&str, &str)| name.starts_with(PREFIX) && concerns_security(name, value);
+    variable.starts_with(PREFIX) && mounted_file(container).is_none() && !container.variables().any(protects)
+}
+
+fn report_leftover(container: &Container, variable: &str, value: &str, findings: &mut Findings) {
+    let advice = format!(
+        "{variable} is for Bitnami's image, but KAFKA_PROCESS_ROLES is for Apache's: rename it to {}, or remove it",
+        variable.replacen(PREFIX, "KAFKA_", 1)
+    );
+    // Bitnami's image accepts KAFKA_PROCESS_ROLES too, and only that image can start with these names.
+    let only_suits_bitnami = container.variable("KAFKA_CFG_CONTROLLER_LISTENER_NAMES").is_some()
+        && container.variable("KAFKA_CONTROLLER_LISTENER_NAMES").is_none();
+    match concerns_security(variable, value) {
+        true if only_suits_bitnami => findings.refuse(format!(
+            "{variable} concerns security, but has no effect beside KAFKA_PROCESS_ROLES. Rename that variable to KAFKA_CFG_PROCESS_ROLES"
+        )),
+        true => findings.warn(format!("{advice}. The broker ignores it, although it concerns security")),
+        false => findings.warn(format!("{advice}. The broker ignores it")),
+    }
+}
+
+fn concerns_security(variable: &str, value: &str) -> bool {
+    let text = format!("{variable}={}", value.to_uppercase());
+    let parts = [
+        "AUTH",
+        "ACL",
+        "SUPER_USERS",
+        "PRINCIPAL",
+        "TOKEN",
+        "PASSWORD",
+        "SECURITY_PROVIDERS",
+        "POLICY_CLASS",
+    ];
+    ["SSL", "TLS", "SASL"].iter().any(|it| text.contains(it)) || parts.iter().any(|it| variable.contains(it))
 }
 
 /// The file that overrides the variables.

@@ -21,6 +21,7 @@ pub struct Container {
     mounts: Vec<Mount>,
 }
 
+#[derive(Clone)]
 struct Mount {
     path: PathBuf,
     /// Whether the engine has created the volume by itself. Such a volume does not outlast `docker compose down`.
@@ -38,6 +39,12 @@ impl Container {
         let table = fs::read(root.join("proc/self/mountinfo")).unwrap_or_default();
         let mounts = String::from_utf8_lossy(&table).lines().filter_map(Mount::parse).collect();
         Self { root, variables, mounts }
+    }
+
+    pub(crate) fn without(&self, names: &[&str]) -> Self {
+        let mut variables = self.variables.clone();
+        variables.retain(|name, _| !names.contains(&name.as_str()));
+        Self { root: self.root.clone(), variables, mounts: self.mounts.clone() }
     }
 
     pub(crate) fn variables(&self) -> impl Iterator<Item = (&str, &str)> {

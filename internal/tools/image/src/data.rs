@@ -11,11 +11,16 @@ use ottla_engine::shell::quoted;
 use ottla_storage_local::STATE_FILE;
 use ottla_storage_tools::offline::IMPORT_FOLDER;
 
-use crate::{container::Container, findings::Findings, settings::Settings, write_access};
+use crate::{
+    container::Container,
+    findings::Findings,
+    settings::{Settings, is_in_cluster},
+    write_access,
+};
 
 /// The image's own volume.
 const DEFAULT: &str = "/var/lib/kafka/data";
-/// Apache's image writes here, so it starts even if its volume belongs to root.
+/// The place for data that needs no volume, if [`DEFAULT`] is not writable.
 const FALLBACK: &str = "/tmp/kafka-logs";
 /// Ottla's files are directly in these directories.
 const KAFKA_DIRS: [&str; 3] = ["/tmp/kraft-combined-logs", FALLBACK, DEFAULT];
@@ -47,7 +52,9 @@ pub fn choose(container: &Container, settings: &Settings, findings: &mut Finding
             settings.list(if settings.get("log.dirs").is_some() { "log.dirs" } else { "log.dir" }).collect()
         }
     };
-    let dir = search.named(&named).or_else(|| search.used().next()).unwrap_or_else(|| search.unused());
+    let is_in_cluster = is_in_cluster(container, settings);
+    let dir =
+        search.named(&named).or_else(|| search.used().next()).unwrap_or_else(|| search.unused(is_in_cluster));
     let is_new = !search.has_data(&dir);
     // The broker itself reports a directory that the user has named.
     if named.is_empty() && !container.can_write(&dir) {
@@ -105,7 +112,7 @@ impl Search<'_> {
     }
 
     /// The directory for new data.
-    fn unused(&mut self) -> PathBuf {
+    fn unused(&mut self, is_in_cluster: bool) -> PathBuf {
         let volume = self.mounted_volume().unwrap_or(DEFAULT);
         let dir = if KAFKA_DIRS.contains(&volume) { volume.into() } else { Path::new(volume).join(FOLDER) };
         let has_foreign_files =
@@ -115,7 +122,11 @@ impl Search<'_> {
         }
         // Docker creates a missing directory of the host as root.
         if !has_foreign_files {
-            self.findings.refuse_if_strict(format!("{volume} is mounted, but {}", self.cannot_write(&dir)));
+            let reason = format!("{volume} is mounted, but {}", self.cannot_write(&dir));
+            match self.mounted_volume().is_some() && !is_in_cluster {
+                true => self.findings.refuse(reason),
+                false => self.findings.refuse_if_strict(reason),
+            }
         }
         [DEFAULT, FALLBACK].into_iter().find(|it| self.container.can_write(it)).map_or(dir, PathBuf::from)
     }

@@ -2,20 +2,25 @@
 //!
 //! Modules:
 //! - `start` has the order of the steps. Each step reads the `container`, changes the `settings`, and adds `findings`.
-//! - `sources` reads files, variables and flags. `bitnami` and `redpanda` have the rules of those images.
+//! - `sources` reads files, variables and flags. `bitnami` and `redpanda` have the rules of those images,
+//!   and `bootstrap_file` reads Redpanda's YAML. `ignored` removes the refused variables that the original image ignores.
 //! - `listeners`, `nodes`, `data`, `users` and `security` each decide one matter, for all images.
 //! - `server_file` checks and writes the result, and `ports` opens the ports that only health checks use.
+//! - `peers` looks for other brokers while the broker runs, with the client of `zookeeper`. That module also stands in for the server.
 //! - `scram` and `stored` add users to the data before the first start.
 //! - `write_access` explains unwritable directories, also for the image `ottla`.
 //!
-//! Invariant: a refused start changes no file.
+//! Invariant: a start that `prepare` refuses changes no file.
 
 mod bitnami;
+mod bootstrap_file;
 mod container;
 mod data;
 mod findings;
+mod ignored;
 mod listeners;
 mod nodes;
+mod peers;
 mod ports;
 mod redpanda;
 mod scram;
@@ -29,17 +34,20 @@ mod stored;
 mod tests;
 mod users;
 mod write_access;
+mod zookeeper;
 
 pub use container::Container;
 pub use findings::Findings;
+pub use peers::{Meeting, Peers};
 pub use ports::HealthPorts;
 pub use redpanda::live_redpanda_setting;
 pub use sources::Entry;
 pub use start::{Start, add_scram_users, prepare};
 pub use write_access::data_advice;
+pub use zookeeper::serve_as_zookeeper;
 
 /// The parsers that open no file.
 #[doc(hidden)]
 pub mod fuzzing {
-    pub use crate::{redpanda::bootstrap_properties, scram::parse as scram_users};
+    pub use crate::{bootstrap_file::parse as bootstrap_properties, scram::parse as scram_users};
 }

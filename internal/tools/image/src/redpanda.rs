@@ -3,6 +3,7 @@
 use ottla_server::config::ConfiguredUser;
 
 use crate::{
+    bootstrap_file::{self, Property, Value},
     container::Container,
     findings::Findings,
     settings::{Origin, Settings},
@@ -10,7 +11,6 @@ use crate::{
 
 pub const ADMIN_PORT: u16 = 9644;
 const NODE_FILE: &str = "/etc/redpanda/redpanda.yaml";
-const BOOTSTRAP_FILE: &str = "/etc/redpanda/.bootstrap.yaml";
 const BOOTSTRAP_USER: &str = "RP_BOOTSTRAP_USER";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -48,16 +48,17 @@ pub fn read(container: &Container, arguments: &[String], findings: &mut Findings
             "Ottla does not read {file}, which may have security settings. Remove the mount, and use flags such as --kafka-addr"
         ));
     }
-    if container.may_have(BOOTSTRAP_FILE) {
-        let all = container.read(BOOTSTRAP_FILE).and_then(|text| bootstrap_properties(&text));
-        for (line, name, value) in findings.require(all).unwrap_or_default() {
-            properties.set(&name, &value, Origin::File { path: BOOTSTRAP_FILE.into(), line }, findings);
-        }
+    if container.may_have(bootstrap_file::PATH) {
+        properties.read_file(container, findings);
     }
     for assignment in flags.values("--set") {
         let (name, value) = assignment.trim_matches(QUOTES).split_once('=').unwrap_or((assignment, ""));
         let origin = Origin::Flag(format!("--set {name}"));
-        properties.set(name.trim_start_matches("redpanda."), value, origin, findings);
+        let value = match value.trim().trim_matches(QUOTES) {
+            "null" => Value::Null,
+            text => Value::Text(text.into()),
+        };
+        properties.set(name.trim_start_matches("redpanda."), &value, origin, findings);
     }
     let Properties { mut settings, has_sasl, ignored } = properties;
     if !ignored.is_empty() {
@@ -79,6 +80,24 @@ pub fn read(container: &Container, arguments: &[String], findings: &mut Findings
     settings
 }
 
+/// Without a command, Redpanda's image starts Redpanda, whereas this one starts as Apache's does.
+pub fn report_unread_file(container: &Container, findings: &mut Findings) {
+    if !container.has(bootstrap_file::PATH) {
+        return;
+    }
+    let (mut properties, mut faults) = (Properties::default(), Findings::default());
+    properties.read_file(container, &mut faults);
+    let advice = format!("the broker reads {} only with `command: redpanda start`", bootstrap_file::PATH);
+    match properties.has_sasl
+        || properties.settings.get("authorizer.class.name").is_some()
+        || !faults.conclude()
+    {
+        true => findings
+            .refuse(format!("{advice}, and that file may protect it. Add the command, or remove the file")),
+        false => findings.warn(advice),
+    }
+}
+
 /// The user of `RP_BOOTSTRAP_USER=NAME:PASSWORD[:MECHANISM]`, for these listeners.
 pub fn users(
     container: &Container,
@@ -97,24 +116,6 @@ pub fn users(
         return Vec::new();
     };
     listeners.iter().map(|listener| ConfiguredUser::plain_and_scram(listener, name, password)).collect()
-}
-
-/// The line, name and value of each property in `.bootstrap.yaml`. Its values are only scalars and lists of them.
-pub fn bootstrap_properties(text: &str) -> Result<Vec<(usize, String, String)>, String> {
-    let mut all: Vec<(usize, String, String)> = Vec::new();
-    for (line, number) in text.lines().zip(1..) {
-        let line = line.split_once(" #").map_or(line, |(before, _)| before).trim();
-        if line.is_empty() || line.starts_with('#') || line == "---" {
-            continue;
-        }
-        let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        match (line.strip_prefix("- ").zip(all.last_mut()), line.split_once(':')) {
-            (Some((element, (_, _, list))), _) => list.extend([",", element]),
-            (None, Some((name, value))) if is_name(name) => all.push((number, name.into(), value.into())),
-            _ => return Err(format!("{BOOTSTRAP_FILE}:{number}: write NAME: VALUE, or - VALUE in a list")),
-        }
-    }
-    Ok(all)
 }
 
 const QUOTES: [char; 2] = ['"', '\''];
@@ -175,16 +176,42 @@ struct Properties {
 }
 
 impl Properties {
-    fn set(&mut self, name: &str, value: &str, origin: Origin, findings: &mut Findings) {
-        let value = value.trim().trim_matches(QUOTES);
-        let is_off = ["false", "null", "none"].contains(&&*value.to_lowercase());
-        let elements =
-            value.split([',', '[', ']']).map(|it| it.trim().trim_matches(QUOTES)).filter(|it| !it.is_empty());
-        match name {
-            _ if value == "null" => {}
-            _ if let Some(setting) = live_redpanda_setting(name).or(setting_in(&START_SETTINGS, name)) => {
-                self.settings.set(setting, value, origin);
+    fn read_file(&mut self, container: &Container, findings: &mut Findings) {
+        let all = container.read(bootstrap_file::PATH).and_then(|text| bootstrap_file::parse(&text));
+        for Property { line, name, value } in findings.require(all).unwrap_or_default() {
+            self.set(&name, &value, Origin::File { path: bootstrap_file::PATH.into(), line }, findings);
+        }
+    }
+
+    fn set(&mut self, name: &str, value: &Value, origin: Origin, findings: &mut Findings) {
+        let (value, elements): (String, Vec<&str>) = match value {
+            Value::Null => return,
+            Value::Text(text) => {
+                let elements = text.split([',', '[', ']']).map(|it| it.trim().trim_matches(QUOTES));
+                (text.trim().into(), elements.filter(|it| !it.is_empty()).collect())
             }
+            Value::List(all) => (all.join(","), all.iter().map(String::as_str).collect()),
+            Value::Nested(words)
+                if may_protect(name) || matters(name) || words.iter().any(|it| matters(it)) =>
+            {
+                return findings.refuse(format!(
+                    "{origin}: Ottla cannot read the nested value of {}. Write each property at the start of a line",
+                    name.escape_debug()
+                ));
+            }
+            Value::Nested(_) => return self.ignored.push(name.into()),
+        };
+        let switch = boolean(&value);
+        let is_off = switch == Some(false) || value.eq_ignore_ascii_case("none");
+        let elements = elements.into_iter();
+        match name {
+            "enable_sasl" | "kafka_enable_authorization" if switch.is_none() => {
+                findings.refuse(format!("{origin}: {name} must be true or false"));
+            }
+            "auto_create_topics_enabled" if let Some(is_on) = switch => {
+                self.settings.set("auto.create.topics.enable", is_on.to_string(), origin);
+            }
+            _ if let Some(setting) = setting_of(name) => self.settings.set(setting, value, origin),
             "data_directory" => self.settings.set("log.dirs", format!("{value}/ottla"), origin),
             "enable_idempotence" | "enable_transactions" if !is_off => {}
             "enable_sasl" => self.has_sasl = !is_off,
@@ -201,7 +228,7 @@ impl Properties {
                     elements.map(|name| if name == "SCRAM" { "SCRAM-SHA-256,SCRAM-SHA-512" } else { name });
                 self.settings.set("sasl.enabled.mechanisms", Vec::from_iter(names).join(","), origin);
             }
-            "seed_servers" if value != "[]" => findings.refuse(format!("{origin}: {ONE_NODE}")),
+            "seed_servers" if elements.len() > 0 => findings.refuse(format!("{origin}: {ONE_NODE}")),
             _ if !is_off && may_protect(name) => {
                 findings.refuse(format!(
                     "{origin}: Ottla cannot honour {}, which may protect the broker",
@@ -213,12 +240,33 @@ impl Properties {
     }
 }
 
+/// The spellings of Redpanda's YAML library, which follows YAML 1.1.
+fn boolean(text: &str) -> Option<bool> {
+    match &*text.to_lowercase() {
+        "true" | "yes" | "y" | "on" => Some(true),
+        "false" | "no" | "n" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+fn setting_of(property: &str) -> Option<&'static str> {
+    live_redpanda_setting(property).or(setting_in(&START_SETTINGS, property))
+}
+
+/// Whether a word is the name of a property that must not be ignored.
+fn matters(word: &str) -> bool {
+    setting_of(word).is_some()
+        || ["data_directory", "superusers", "seed_servers"].contains(&word)
+        || (word.contains('_') && may_protect(word))
+}
+
 fn setting_in(table: &[(&str, &'static str)], property: &str) -> Option<&'static str> {
     table.iter().find(|(name, _)| *name == property).map(|(_, setting)| *setting)
 }
 
 /// Whether a property can restrict access to something that Ottla serves.
 fn may_protect(name: &str) -> bool {
+    let name = &*name.to_lowercase();
     let other_parts = [
         "admin",
         "pandaproxy",

@@ -15,7 +15,7 @@ const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const CALLBACK_HANDLER: &str = "sasl.server.callback.handler.class";
 
 /// The settings with a Java class that decides who may do what.
-const PLUGINS: [&str; 6] = [
+pub const PLUGINS: [&str; 6] = [
     CALLBACK_HANDLER,
     "principal.builder.class",
     "ssl.engine.factory.class",

@@ -95,6 +95,10 @@ pub fn given<'a>(container: &'a Container, settings: &'a Settings, name: &str) -
     container.variable(&variables::name_for(name)).or(settings.get(name))
 }
 
+pub fn is_in_cluster(container: &Container, settings: &Settings) -> bool {
+    given(container, settings, "cluster.database").is_some()
+}
+
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -14,6 +14,8 @@ use crate::{
 
 /// The places where people mount or write a file for the images of Apache and wurstmeister.
 const FILES: [&str; 2] = [server_file::USUAL_PATH, "/mnt/shared/config/server.properties"];
+/// The script `run` sets this to the length of the usual file before `CUSTOM_INIT_SCRIPT`.
+const LINES_BEFORE_INIT_SCRIPT: &str = "OTTLA_LINES_BEFORE_INIT_SCRIPT";
 const SECRETS: &str = "/etc/kafka/secrets";
 
 /// The command that starts the broker.
@@ -30,7 +32,10 @@ pub enum Entry<'a> {
 pub fn read(container: &Container, entry: Entry<'_>, findings: &mut Findings) -> Settings {
     let mut reader = Reader { container, findings, settings: Settings::default() };
     match entry {
-        Entry::Launch => reader.read_container(),
+        Entry::Launch => {
+            redpanda::report_unread_file(container, reader.findings);
+            reader.read_container();
+        }
         Entry::ServerStart(arguments) => {
             // Other images write the variables into the file in an earlier step. Strimzi's, whose commands have relative
             // paths, ignores them.
@@ -71,17 +76,28 @@ impl Reader<'_> {
                 self.read_variable(variable, value);
             }
         }
+        // wurstmeister's image runs that script after it has written the variables into the file.
+        if let Some(lines) = container.variable(LINES_BEFORE_INIT_SCRIPT).and_then(|it| it.parse().ok()) {
+            self.read_file_after(server_file::USUAL_PATH, lines);
+        }
         if let Some(path) = bitnami::mounted_file(container) {
             self.read_file(&path);
         }
     }
 
     fn read_file(&mut self, path: &str) {
+        self.read_file_after(path, 0);
+    }
+
+    fn read_file_after(&mut self, path: &str, skipped_lines: usize) {
         let Some(text) = self.findings.require(self.container.read(path)) else { return };
         let text = server_file::without_generated_part(&text);
         let origin = |line| Origin::File { path: path.into(), line };
         match properties::parse(&text) {
-            Ok(all) => all.into_iter().for_each(|it| self.settings.set(&it.name, it.value, origin(it.line))),
+            Ok(all) => all
+                .into_iter()
+                .filter(|it| it.line > skipped_lines)
+                .for_each(|it| self.settings.set(&it.name, it.value, origin(it.line))),
             Err(error) => self.refuse_escape(&origin(error.line)),
         }
     }
@@ -138,6 +154,12 @@ impl Reader<'_> {
             "{origin}: \\u must be followed by four hexadecimal digits; write \\\\ for a backslash"
         ));
     }
+}
+
+/// The setting that a variable gives, with or without Bitnami's prefix.
+pub fn setting_of(variable: &str, value: &str) -> Option<String> {
+    let plain = variable.strip_prefix("KAFKA_").filter(|_| is_setting(variable, value));
+    bitnami::setting_of(variable).or(plain.map(setting_name))
 }
 
 fn is_setting(variable: &str, value: &str) -> bool {

@@ -1,6 +1,8 @@
 //! The steps before the broker starts.
 
-use ottla_server::config::Config;
+use std::fmt::Display;
+
+use ottla_server::config::{Config, ConfiguredUser};
 use ottla_storage::SystemRandom;
 
 use crate::{
@@ -8,10 +10,11 @@ use crate::{
     container::Container,
     data::{self, Data},
     findings::Findings,
-    listeners, nodes,
+    ignored, listeners, nodes,
+    peers::Peers,
     ports::HealthPorts,
     redpanda, scram, security, server_file,
-    settings::{Settings, given},
+    settings::{Settings, given, is_in_cluster},
     sources::{self, Entry},
     stored::Stored,
     users,
@@ -20,48 +23,51 @@ use crate::{
 pub struct Start {
     pub config: Config,
     pub ports: HealthPorts,
+    /// `None` without a ZooKeeper, and in a cluster.
+    pub peers: Option<Peers>,
+}
+
+/// The result of the steps that change no file.
+struct Checked {
+    settings: Settings,
+    data: Data,
+    stored: Option<Stored>,
+    users: Vec<ConfiguredUser>,
+    follows_kafka: bool,
+    /// `None` after a refusal.
+    config: Option<Config>,
 }
 
 /// Finds the broker's configuration, and writes it for other commands. `None` if the findings have a refusal.
 pub fn prepare(container: &Container, entry: Entry<'_>, findings: &mut Findings) -> Option<Start> {
-    let is_bitnami = bitnami::is_expected(container);
-    if is_bitnami || !matches!(entry, Entry::Launch) {
-        findings.be_strict();
+    let mut checked = check(container, entry, findings);
+    let mut reduced = None;
+    if checked.config.is_none() {
+        let refusals = |container: &Container| {
+            let mut findings = Findings::default();
+            check(container, entry, &mut findings);
+            findings.refusals
+        };
+        let mut fresh = Findings::default();
+        let container = ignored::remove(container, entry, &checked.settings, &refusals, &mut fresh)?;
+        *findings = fresh;
+        checked = check(reduced.insert(container), entry, findings);
     }
-    let mut settings = sources::read(container, entry, findings);
-    if settings.get("broker.id").is_none() {
-        settings.set_default("node.id", "1");
-    }
-    listeners::complete(&mut settings);
-    if is_bitnami {
-        bitnami::complete(container, &mut settings, findings);
-    }
+    let container = reduced.as_ref().unwrap_or(container);
+    let Checked { settings, data, stored, users, follows_kafka, config } = checked;
+    let mut config = config?;
 
-    let data = data::choose(container, &settings, findings);
-    settings.remove_if(|name| ["log.dir", "log.dirs"].contains(&name));
-    let stored = stored(container, &settings, &data);
-    nodes::check_quorum(&settings, findings);
+    let is_unused = stored.as_ref().is_some_and(Stored::is_unused);
     if let Some(stored) = &stored {
-        nodes::check_zookeeper(&settings, stored.is_new, findings);
-    }
-
-    let has_password_plugin = security::check_plugins(&mut settings, findings);
-    let mut users = users::take(container, entry, &mut settings, findings);
-    let follows_kafka =
-        security::allow_without_authorizer(container, &mut settings, &users, stored.as_ref(), findings);
-    if has_password_plugin {
-        users.clear();
-    }
-
-    let config = server_file::load(container, &settings, &container.locate(&data.dir), findings);
-    let mut config = findings.conclude().then_some(config)??;
-    if let Some(stored) = stored.filter(|_| follows_kafka || security::has_authorizer(container, &settings)) {
-        let noted = stored.set_follows_kafka(follows_kafka);
+        let mut noted = stored.set_unused(false);
+        if follows_kafka || security::has_authorizer(container, &settings) {
+            noted = noted.and(stored.set_follows_kafka(follows_kafka));
+        }
         findings
             .require(noted.map_err(|error| format!("cannot write to {}: {error}", data.dir.display())))?;
     }
     write_file(container, server_file::path(container), &settings, findings);
-    if is_bitnami {
+    if bitnami::is_expected(container) {
         let client = bitnami::client_settings(container, &settings, &users);
         for path in bitnami::CLIENT_FILES.into_iter().filter(|path| server_file::may_replace(container, path))
         {
@@ -76,7 +82,13 @@ pub fn prepare(container: &Container, entry: Entry<'_>, findings: &mut Findings)
         controllers: listeners::controller_ports(&settings),
         redpanda_admin: matches!(entry, Entry::Redpanda(_)).then_some(redpanda::ADMIN_PORT),
     };
-    Some(Start { config, ports })
+    let zookeeper = nodes::zookeeper(container, &settings).filter(|_| !is_in_cluster(container, &settings));
+    let peers = zookeeper.map(|zookeeper| {
+        let host = container.variable("HOSTNAME").unwrap_or("another host");
+        let name = format!("the broker {} on {host}", config.settings.node_id);
+        Peers::new(zookeeper, name, stored.filter(|_| is_unused))
+    });
+    Some(Start { config, ports, peers })
 }
 
 /// Stores users in the data directory that a start with `entry` would use.
@@ -104,17 +116,54 @@ pub fn add_scram_users(
     if name.is_none() && stored.is_secured() {
         return Ok(());
     }
-    stored
-        .add_users(users, !users::has_admin_password(container, &settings))
-        .map_err(|error| format!("cannot store the users in {}: {error}", data.dir.display()))
+    let failed = |error: &dyn Display| format!("cannot store the users in {}: {error}", data.dir.display());
+    if stored.is_new && nodes::zookeeper(container, &settings).is_some() {
+        stored.set_unused(true).map_err(|error| failed(&error))?;
+    }
+    stored.add_users(users, !users::has_admin_password(container, &settings)).map_err(|error| failed(&error))
+}
+
+fn check(container: &Container, entry: Entry<'_>, findings: &mut Findings) -> Checked {
+    let is_bitnami = bitnami::is_expected(container);
+    if is_bitnami || !matches!(entry, Entry::Launch) {
+        findings.be_strict();
+    }
+    let mut settings = sources::read(container, entry, findings);
+    if settings.get("broker.id").is_none() {
+        settings.set_default("node.id", "1");
+    }
+    listeners::complete(&mut settings);
+    if is_bitnami {
+        bitnami::complete(container, &mut settings, findings);
+    }
+
+    let data = data::choose(container, &settings, findings);
+    settings.remove_if(|name| ["log.dir", "log.dirs"].contains(&name));
+    let stored = stored(container, &settings, &data);
+    nodes::check_quorum(&settings, findings);
+    if let Some((zookeeper, stored)) = nodes::zookeeper(container, &settings).zip(stored.as_ref()) {
+        nodes::check_zookeeper(zookeeper, &settings, stored.is_unused(), findings);
+    }
+
+    let has_password_plugin = security::check_plugins(&mut settings, findings);
+    let mut users = users::take(container, entry, &mut settings, findings);
+    let follows_kafka =
+        security::allow_without_authorizer(container, &mut settings, &users, stored.as_ref(), findings);
+    if has_password_plugin {
+        users.clear();
+    }
+
+    let config = server_file::load(container, &settings, &container.locate(&data.dir), findings);
+    let config = findings.conclude().then_some(config).flatten();
+    Checked { settings, data, stored, users, follows_kafka, config }
 }
 
 /// `None` if the data is in a cluster, or will come from a bucket.
 fn stored(container: &Container, settings: &Settings, data: &Data) -> Option<Stored> {
-    let is_in_cluster = given(container, settings, "cluster.database").is_some();
     let restore = given(container, settings, "bucket.restore");
     let restores = data.is_new && restore.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-    (!is_in_cluster && !restores).then(|| Stored { dir: container.locate(&data.dir), is_new: data.is_new })
+    (!is_in_cluster(container, settings) && !restores)
+        .then(|| Stored { dir: container.locate(&data.dir), is_new: data.is_new })
 }
 
 /// The broker itself needs no file.

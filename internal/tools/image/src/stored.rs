@@ -15,6 +15,8 @@ use ottla_storage_tools::IdleState;
 
 /// An empty file. The tools for data directories know all names that begin like this one.
 const ALLOW_EVERYONE_FILE: &str = "access.state.everyone";
+/// An empty file that says that the broker is still new, although its data directory exists.
+const UNUSED_FILE: &str = "access.state.unused";
 
 pub struct Stored {
     pub dir: PathBuf,
@@ -28,8 +30,21 @@ impl Stored {
     }
 
     pub fn set_follows_kafka(&self, follows_kafka: bool) -> io::Result<()> {
-        let path = self.dir.join(ALLOW_EVERYONE_FILE);
-        match (self.follows_kafka(), follows_kafka) {
+        self.set_mark(ALLOW_EVERYONE_FILE, follows_kafka)
+    }
+
+    /// Whether the directory is new, has only the users of an entry script, or is that of a refused broker without records.
+    pub fn is_unused(&self) -> bool {
+        self.is_new || self.dir.join(UNUSED_FILE).exists()
+    }
+
+    pub fn set_unused(&self, is_unused: bool) -> io::Result<()> {
+        self.set_mark(UNUSED_FILE, is_unused)
+    }
+
+    fn set_mark(&self, name: &str, is_set: bool) -> io::Result<()> {
+        let path = self.dir.join(name);
+        match (path.exists(), is_set) {
             (false, true) => self.create_dir().and_then(|()| fs::write(path, ""))?,
             (true, false) => fs::remove_file(path)?,
             _ => return Ok(()),

@@ -15,6 +15,8 @@ use crate::{
     sources::Entry,
 };
 
+/// The variables that can name a JAAS file.
+pub const JAVA_OPTIONS: [&str; 3] = ["EXTRA_ARGS", "KAFKA_OPTS", "JAVA_TOOL_OPTIONS"];
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 
 /// Returns the users, and removes their passwords from the settings.
@@ -59,8 +61,7 @@ fn offers_plain(settings: &Settings, listener: &str) -> bool {
 }
 
 fn jaas_file(container: &Container) -> Option<String> {
-    let mut options =
-        ["EXTRA_ARGS", "KAFKA_OPTS", "JAVA_TOOL_OPTIONS"].into_iter().filter_map(|it| container.variable(it));
+    let mut options = JAVA_OPTIONS.into_iter().filter_map(|it| container.variable(it));
     let named = options.find_map(jaas::file_in).map(|path| bitnami::locate(container, path));
     named.or_else(|| bitnami::find_file(container, "kafka_jaas.conf"))
 }

@@ -1,6 +1,7 @@
 //! Starts in a directory that stands for the container's root. `packaging/image/tests` has those that need a real container.
 
 mod data;
+mod peers;
 mod security;
 mod settings;
 

@@ -145,6 +145,40 @@ fn redpandas_security_is_honoured_or_refused() {
 }
 
 #[test]
+fn the_bootstrap_file_is_read_as_yaml_or_refused() {
+    let with = |text| Setup::new(&["RP_BOOTSTRAP_USER=ann:a"]).file("/etc/redpanda/.bootstrap.yaml", text);
+    for (text, has_sasl) in [
+        ("{\"enable_sasl\": true}", true),
+        ("# Logins\renable_sasl: Yes\r", true),
+        ("---\nenable_sasl:\n  on\n...\n", true),
+        ("enable_sasl: true\nnote: |\n  enable_sasl: false\nquotas:\n  - group_name: auth\n", true),
+        ("enable_sasl: off", false),
+        ("enable_sasl: \"no\"\t# later", false),
+        ("enable_sasl: ~", false),
+        ("# Nothing\n---\n", false),
+    ] {
+        let listeners = with(text).start(Entry::Redpanda(&[])).start.config.listeners;
+        assert_eq!(listeners[0].protocol.sasl, has_sasl, "{text}");
+    }
+    for (text, reason) in [
+        ("a: 1\n- enable_sasl: true", "yaml:2: this is not valid YAML"),
+        ("superusers:\n- ann\n- enable_sasl: true", "nested value of superusers"),
+        ("cluster:\n  enable_sasl: true", "nested value of cluster"),
+        ("a: &yes true\nenable_sasl: *yes", "no aliases"),
+        ("a: 1\n---\nenable_sasl: true", "one document"),
+        ("enable_sasl:true", "NAME: VALUE"),
+        ("enable_sasl: maybe", "true or false"),
+    ] {
+        with(text).refuses(Entry::Redpanda(&[]), &[reason]);
+    }
+    let started =
+        with("superusers: ['CN=a,O=b',\n  bob]\nauto_create_topics_enabled: off").start(Entry::Redpanda(&[]));
+    assert_eq!(started.get("super.users"), Some("User:CN=a,O=b;User:bob"));
+    assert_eq!(started.get("auto.create.topics.enable"), Some("false"));
+    with("enable_sasl: true").refuses(Entry::Launch, &["command: redpanda start"]);
+}
+
+#[test]
 fn credentials_have_the_forms_of_kafkas_scripts() {
     let parse = |text| scram::parse(text, Some("ann"), &SeededRandom::new(1));
     let text = r#"SCRAM-SHA-256=[iterations=8192,password=a=b,salt="eA=="],SCRAM-SHA-512=[name=bob,salt=eA==,saltedpassword=eQ==]"#;

@@ -64,7 +64,70 @@ fn a_leftover_of_bitnami_deletes_no_records_in_a_file_for_apache() {
     let started = setup.launch();
     assert_eq!(started.get("log.retention.hours"), None);
     assert!(started.warnings.contains("rename it to KAFKA_LOG_RETENTION_HOURS"));
-    setup.with(&["KAFKA_CFG_LISTENERS=SSL://:9093"]).refuses(Entry::Launch, &["concerns security"]);
+    let setup = setup.with(&["KAFKA_CFG_LISTENERS=SSL://:9093"]);
+    assert!(setup.launch().warnings.contains("although it concerns security"));
+    let for_bitnami = setup.with(&["KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER"]);
+    for_bitnami.refuses(Entry::Launch, &["to KAFKA_CFG_PROCESS_ROLES"]);
+}
+
+#[test]
+fn a_variable_that_the_original_ignores_stops_no_start() {
+    let apache = "KAFKA_PROCESS_ROLES=broker,controller";
+    let confluent = "KAFKA_ZOOKEEPER_CONNECT=zk:2181";
+    let bitnami = "KAFKA_CFG_PROCESS_ROLES=broker,controller";
+    for (image, variable) in [
+        (apache, "KAFKA_SASL_ENABLED_MECHANISM=PLAIN"),
+        (apache, "KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI"),
+        (apache, "KAFKA_LISTENER_NAME_GONE_SSL_CLIENT_AUTH=required"),
+        (apache, "KAFKA_LOG_RETENTION_MS="),
+        (apache, "KAFKA_MY_PATH=C:\\users"),
+        (confluent, "KAFKA_CFG_PROCESS_ROLES=broker"),
+        (confluent, "KAFKA_CFG_NUM_PARTITIONS=many"),
+        (confluent, "KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1"),
+        (bitnami, "KAFKA_AUTHORIZER_CLASS_NAME=my.Authorizer"),
+        (bitnami, "KAFKA_COMPRESSION_TYPE=best"),
+        (bitnami, "KAFKA_CFG_SSL_CLIENT_AUHT=required"),
+    ] {
+        let started = Setup::new(&[image, variable, "KAFKA_LOG_RETENTION_MINUTES=7"]).launch();
+        let name = variable.split('=').next().unwrap();
+        assert!(started.warnings.contains(&format!("the broker ignores {name},")), "{}", started.warnings);
+        assert_eq!(started.get("log.retention.minutes"), Some("7"));
+    }
+    let leftovers =
+        Setup::new(&["KAFKA_CFG_NODE_ID=1", "KAFKA_OPTS=-Djava.security.auth.login.config=/missing"]);
+    let started = leftovers
+        .with(&["RP_BOOTSTRAP_USER=ann:a"])
+        .start(Entry::Redpanda(&arguments("--set enable_sasl=true")));
+    assert_eq!(started.users(), ["plaintext ann:a"]);
+}
+
+#[test]
+fn a_variable_that_counts_still_stops_the_start() {
+    let sasl = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092";
+    let bitnami = "KAFKA_CFG_NODE_ID=1";
+    for (other, variable) in [
+        (sasl, "KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI"),
+        (bitnami, "KAFKA_NUM_PARTITIONS=many"),
+        (bitnami, "KAFKA_BUCKET_MAX_LAG_MS=soon"),
+        ("KAFKA_ZOOKEEPER_CONNECT=zk:2181", "KAFKA_CFG_AUTHORIZER_CLASS_NAME=my.Authorizer"),
+    ] {
+        Setup::new(&[other, variable]).refuses(Entry::Launch, &[variable.split('=').next().unwrap()]);
+    }
+}
+
+#[test]
+fn wrong_entries_of_create_topics_are_left_out() {
+    let config = Setup::new(&["KAFKA_CREATE_TOPICS=a:many:1,b.c:2:1,b_c:1:1,d e,f"]).launch().start.config;
+    assert_eq!(Vec::from_iter(config.topics.iter().map(|it| &*it.name)), ["b.c", "f"]);
+    assert_eq!(config.notes().filter(|it| it.contains("KAFKA_CREATE_TOPICS")).count(), 3);
+}
+
+#[test]
+fn only_the_lines_of_an_init_script_override_the_variables() {
+    let setup =
+        Setup::new(&["KAFKA_NODE_ID=4", "KAFKA_NUM_PARTITIONS=4", "OTTLA_LINES_BEFORE_INIT_SCRIPT=1"]);
+    let started = setup.file(USUAL_PATH, "node.id=2\nnum.partitions=2").launch();
+    assert_eq!([started.get("node.id"), started.get("num.partitions")], [Some("4"), Some("2")]);
 }
 
 #[test]
