@@ -22,6 +22,9 @@ use super::{
     schema,
 };
 
+/// Less free space than 16 MiB is not worth a slower start.
+const FREE_PAGES_MIN: u32 = 4096;
+
 /// The only connection that changes a database. Each change must go through [`transact`](Self::transact).
 #[derive(Debug)]
 pub(super) struct WritableDb {
@@ -39,9 +42,9 @@ impl WritableDb {
     pub(super) fn open(path: &Path) -> Result<Self, StateError> {
         let found = Self::open_in_place(path)?;
         if found.ledger.is_some() {
-            return Ok(found);
+            return found.shrunk(path);
         }
-        let replacement = match Replacement::write(&found.db, path) {
+        let replacement = match Replacement::write(&found.db, path, 1) {
             Ok(replacement) => replacement,
             Err(error) => return Ok(Self { why_no_checksums: Some(error.to_string()), ..found }),
         };
@@ -49,6 +52,28 @@ impl WritableDb {
         let why_no_checksums = replacement.install().err().map(|error| error.to_string());
         files::sync_parent(path).map_err(|error| StateError::io(path, error))?;
         Ok(Self { why_no_checksums, ..Self::open_in_place(path)? })
+    }
+
+    /// Replaces a file that is mostly free with a copy of its rows. If the copy fails, the file stays as it is.
+    fn shrunk(self, path: &Path) -> Result<Self, StateError> {
+        let pages = |name| self.db.pragma_query_value(None, name, |row| row.get::<_, u32>(0)).unwrap_or(0);
+        if pages("freelist_count") < (pages("page_count") / 4 * 3).max(FREE_PAGES_MIN) {
+            return Ok(self);
+        }
+        let Some(replacement) = self.verified_copy(path) else { return Ok(self) };
+        drop(self);
+        // The next start tries again.
+        let _ = replacement.install();
+        files::sync_parent(path).map_err(|error| StateError::io(path, error))?;
+        Self::open_in_place(path)
+    }
+
+    /// The copy gets new trailers, so it would hide an outdated page.
+    fn verified_copy(&self, path: &Path) -> Option<Replacement> {
+        let snapshot = self.db.unchecked_transaction().ok()?;
+        let commits = pages::verify(&snapshot, path, self.mark.found(), Depth::Full).ok()??.commits();
+        snapshot.commit().ok()?;
+        Replacement::write(&self.db, path, commits + 1).ok()
     }
 
     /// Like [`open`](Self::open), but a file without trailers stays without them.

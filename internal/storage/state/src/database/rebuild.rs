@@ -79,9 +79,9 @@ impl Replacement {
         Ok(replacement)
     }
 
-    pub(super) fn write(db: &Connection, path: &Path) -> Result<Self, StateError> {
+    pub(super) fn write(db: &Connection, path: &Path, commits: u64) -> Result<Self, StateError> {
         let replacement = Self::begin(path)?;
-        write_with_trailer(db, &replacement.copy, 1)?;
+        write_with_trailer(db, &replacement.copy, commits)?;
         files::copy_owner(path, &replacement.copy);
         Ok(replacement)
     }

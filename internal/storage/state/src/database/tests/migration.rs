@@ -101,3 +101,18 @@ fn a_backup_keeps_its_version() {
     ReadOnlyStateDb::open(&fixture.path()).unwrap().copy_to(&fixture.file("copy")).unwrap();
     assert_eq!(summary(&fixture.file("copy")), (6, 2));
 }
+
+#[test]
+fn a_start_shrinks_a_file_that_is_mostly_free() {
+    let fixture = Fixture::new();
+    run(fixture.open().create(numbered(1, 1))).unwrap();
+    fixture.edit("CREATE TABLE large AS SELECT zeroblob(17 << 20)");
+    fixture.edit("DROP TABLE large");
+    let (size, before) = (|| fs::metadata(fixture.path()).unwrap().len(), fs::read(fixture.path()).unwrap());
+    assert!(size() > 17 << 20);
+    run(fixture.open().create(numbered(2, 1))).unwrap();
+    assert!(size() < 1 << 20);
+    assert_eq!((summary(&fixture.path()).1, &*names(&fixture)), (2, "state.db state.mark"));
+    fs::write(fixture.path(), before).unwrap();
+    assert!(fixture.refusal().contains("commits that state.mark records"));
+}
