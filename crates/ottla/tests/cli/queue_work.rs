@@ -123,8 +123,27 @@ fn a_program_that_outlives_its_worker_still_reads_the_whole_job() {
     let (_broker, shell) = start("", "");
     fs::write(shell.dir.path().join("large"), "x".repeat(300_000)).unwrap();
     let script = "ottla produce q large -q
-        { ottla queue work q -- sh -c 'kill -9 $PPID; wc -c'; true; } 2>log | xargs";
+        { ottla queue work q -- sh -c 'trap \"\" TERM; kill -9 $PPID; wc -c'; true; } 2>log | xargs";
     shell.check(script, "300000");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux tells a program that its parent has died")]
+fn a_program_stops_when_its_worker_is_killed() {
+    let (_broker, shell) = start("a", "");
+    let job = r#"trap "echo stopped; exit" TERM; kill -9 $PPID; for i in $(seq 300); do sleep 0.1; done"#;
+    shell.check(&format!("{{ ottla queue work q -- sh -c '{job}'; true; }} 2>log | xargs"), "stopped");
+}
+
+#[test]
+fn a_job_that_the_system_cannot_start_keeps_its_only_delivery() {
+    let (_broker, shell) = start("a b", "-p 1 --set share.delivery.count.limit=1");
+    // The first job leaves a program whose interpreter is missing.
+    let script = r##"printf '#!/bin/sh\nprintf "#!/absent\\n" > next; chmod +x next; mv next once\n' > once; chmod +x once
+        ottla queue work q -- ./once 2>log; echo $?; grep -c 'has not started' log
+        ottla queue work q --idle 1s -- ./job 2>log; cat started"##;
+    shell.check(script, "1\n1\nb 1");
+    shell.check(COUNTS, "0 0 2 0");
 }
 
 #[test]
@@ -229,12 +248,39 @@ async fn a_url_that_refuses_connections_uses_no_delivery() {
 }
 
 #[test]
-fn a_program_gets_the_headers_that_are_short_texts() {
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux refuses connections to a bound port")]
+fn a_job_that_waits_for_its_url_keeps_its_only_delivery() {
+    let (_broker, shell) = start("", "--set share.delivery.count.limit=1");
+    let reserved = bind_shared(([127, 0, 0, 1], 0).into());
+    let address = reserved.local_addr().unwrap();
+    let listener = socket_listener(address);
+    let script = format!(
+        "ottla queue work q --job-timeout 2s --url http://{address}/ 2>log &
+        eventually 'grep \"has not started\" log'; kill $!; wait $!; ottla queue work q --idle 1s -- ./job 2>log; cat started"
+    );
+    thread::scope(|scope| {
+        scope.spawn(|| shell.check(&script, "a 1"));
+        // Only the worker's first attempt to connect succeeds.
+        drop((listener.accept().unwrap(), listener));
+        shell.check("echo a | ottla produce q -q", "");
+    });
+}
+
+fn socket_listener(address: SocketAddr) -> TcpListener {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let listener = runtime.block_on(async { bind_shared(address).listen(8).unwrap().into_std().unwrap() });
+    listener.set_nonblocking(false).unwrap();
+    listener
+}
+
+#[test]
+fn a_program_gets_the_headers_that_are_short_texts_and_the_names_of_the_others() {
     let (_broker, shell) = start("", "");
     shell.check(
-        r"echo a | ottla produce q -q -H trace-id=1 -H trace-id='$(id) é' -H PATH=x -H null -H lines=$'a\nb' -H long=$(seq -s , 999)
-        OTTLA_JOB_HEADER_OLD=1 ottla queue work q --idle 1s -o plain -- env | grep ^OTTLA_JOB_HEADER",
-        "OTTLA_JOB_HEADER_PATH=x\nOTTLA_JOB_HEADER_TRACE_ID=$(id) é",
+        r"echo a | ottla produce q -q --key $'a\tb' -H trace-id=1 -H trace-id='$(id) é' -H PATH=x -H null -H lines=$'a\nb' -H long=$(seq -s , 999)
+        OTTLA_JOB_HEADER_OLD=1 ottla queue work q --idle 1s -o plain -- env | grep -E '^OTTLA_JOB_(HEADER|KEY|OMITTED)'",
+        "OTTLA_JOB_HEADER_PATH=x\nOTTLA_JOB_HEADER_TRACE_ID=$(id) é\n\
+         OTTLA_JOB_OMITTED=KEY,HEADER_LINES,HEADER_LONG,HEADER_NULL,HEADER_TRACE_ID",
     );
 }
 

@@ -11,7 +11,7 @@ use ottla_storage::{
 
 use crate::{
     LiveSettings, Notices, Ownership, failures::Failures, fetch_positions::FetchPositions, metrics::Metrics,
-    notebook::Notebook, reviews::Reviews, settings::BrokerSettings,
+    notebook::Notebook, reader_holds::ReaderHolds, reviews::Reviews, settings::BrokerSettings,
 };
 
 /// The storage, the clock, the settings and the reports of one broker.
@@ -33,6 +33,7 @@ pub struct Env {
     pub(crate) notebook: Notebook,
     pub(crate) reviews: Reviews,
     pub(crate) fetch_positions: FetchPositions,
+    pub(crate) reader_holds: ReaderHolds,
 }
 
 /// Reads a text that [`store_note`] has stored.

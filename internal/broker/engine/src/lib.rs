@@ -23,6 +23,7 @@
 //! | `deletions`, `losses` | log the deletions that somebody has asked for; report the unread records that go |
 //! | `env`, `memory_waits`, `failures` | the storage, the clock and the reports that every part uses |
 //! | `notebook`, `reviews`, `fetch_positions` | what the broker remembers about consumers, in the store and in memory |
+//! | `reader_holds` | the records that retention must keep for groups |
 //! | `ownership` | which broker serves a log, a group or a transaction |
 //! | `topics`, `live_settings`, `route_sources`, `metrics`, `watch` and the rest | basic types |
 //!
@@ -58,6 +59,7 @@ mod partitioner;
 pub mod queue_admin;
 pub mod queues;
 pub mod read;
+mod reader_holds;
 pub mod records;
 mod refused;
 mod reviews;

@@ -24,7 +24,8 @@ use crate::{
     conditions::Monitor,
     delivery::ScheduleError,
     ownership::{AWAITS_GROUPS, CATCH_UP},
-    queues::PROGRESS_CALL,
+    queues::{ISOLATION_CALL, PROGRESS_CALL},
+    reader_holds::HOLD_CALL,
 };
 
 /// The most items in the answer to a call.
@@ -229,6 +230,11 @@ impl Operator {
             spawn(async move {
                 if let Some(group) = body.strip_prefix(PROGRESS_CALL) {
                     let _ = answer.send(operator.monitor.queues.answer_progress(group).await);
+                } else if let Some(question) = body.strip_prefix(ISOLATION_CALL) {
+                    let _ = answer.send(operator.monitor.queues.answer_isolation(question));
+                } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
+                    operator.monitor.queues.hold_for_peer(positions);
+                    let _ = answer.send(Bytes::new());
                 } else if body == AWAITS_GROUPS {
                     let _ = answer.send(Bytes::new());
                 } else if body != CATCH_UP {

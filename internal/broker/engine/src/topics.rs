@@ -111,13 +111,6 @@ impl Topic {
         self.settings.waits_for_queues || awaited_groups(&self.given).next().is_some()
     }
 
-    /// Makes a partition that waits for readers keep all records until `queues/retention.rs` has read the rows again.
-    pub(crate) fn hold_for_queues(&self, index: i32) {
-        if let Some(log) = self.partition(index).filter(|_| self.waits_for_readers()) {
-            log.release_before(ottla_records::Offset::ZERO);
-        }
-    }
-
     /// A partition as the stores name it.
     pub fn offset_key(&self, index: i32) -> ottla_storage::OffsetKey {
         ottla_storage::OffsetKey { topic: self.id, partition: ottla_records::PartitionIndex(index) }

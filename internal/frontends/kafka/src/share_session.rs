@@ -16,7 +16,7 @@ use ottla_budget::Reservation;
 use ottla_engine::{
     Broker, Topic,
     coordinator::share::Holder,
-    queues::{Pace, Queue, QueueError},
+    queues::{Isolation, Pace, Queue, QueueError},
     settings::QueueSettings,
 };
 use ottla_lean::SortedMap;
@@ -51,6 +51,7 @@ pub(crate) struct ShareSession {
     broker: Arc<Broker>,
     pub(crate) group: Arc<str>,
     pub(crate) holder: Holder,
+    pub(crate) isolation: Isolation,
     /// Notified when one of its queues has records again.
     pub(crate) waiter: Arc<Notify>,
     partitions: Mutex<Partitions>,
@@ -166,9 +167,11 @@ impl ShareSession {
             );
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         };
+        let holder = broker.queues().new_holder();
         Ok(Self {
             group: group.clone(),
-            holder: broker.queues().new_holder(),
+            holder,
+            isolation: Isolation::new(broker.queues(), (group.clone(), member.clone()), holder),
             waiter: Arc::default(),
             partitions: Mutex::new(Partitions { first_index: open_sessions, ..Partitions::default() }),
             pace: Mutex::default(),

@@ -1,7 +1,7 @@
 //! The members of a share group, and their partitions.
 //!
-//! Members may share partitions, so none has to give one up before another gets it. The assignment follows from the members and
-//! the topics alone, and is not stored.
+//! Members may share partitions, so none has to give one up before another gets it. The assignment follows from the members,
+//! the topics and the number of rotations, and is not stored.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,6 +19,8 @@ use crate::{
 const MEMBER_BYTES: usize = 512;
 const TEXT_BYTES: usize = 48;
 const PARTITION_BYTES: usize = 24;
+/// Several heartbeats, so that every member has time to fetch from its new partitions.
+const ROTATION_HEARTBEATS: u32 = 6;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MemberSettings {
@@ -92,6 +94,11 @@ pub struct ShareGroup {
     pub settings: MemberSettings,
     /// Each member gets all partitions of its topics, if that makes at most this many pairs of member and partition.
     pub pairs_max: usize,
+    /// Whether members that have only some partitions keep getting others. Jobs then do not wait for long behind busy members.
+    pub rotates: bool,
+    is_partial: bool,
+    rotations: usize,
+    rotated_at: Duration,
     /// The subscribed topics at the last assignment. A missing topic has no id.
     known_topics: SortedMap<Arc<str>, Option<TopicId>>,
     new_topics: Vec<TopicId>,
@@ -117,6 +124,10 @@ impl ShareGroup {
         Self {
             settings,
             pairs_max: 0,
+            rotates: false,
+            is_partial: false,
+            rotations: 0,
+            rotated_at: now,
             known_topics: SortedMap::new(),
             new_topics: Vec::new(),
             epoch,
@@ -197,10 +208,20 @@ impl ShareGroup {
         Some(MemberProfile { rack, client_id, client_host, topics }).filter(|it| known != Some(it))
     }
 
-    /// Removes the members whose sessions have ended.
+    /// Removes the members whose sessions have ended, and rotates the assignment.
     pub fn tick(&mut self, topics: &dyn Topics, now: Duration) -> Changed {
         let gone = Vec::from_iter(self.members.extract_if(.., |_, it| it.deadline <= now).map(|it| it.0));
-        if gone.is_empty() { Changed::default() } else { self.assign(gone, topics) }
+        if self.next_rotation().is_some_and(|due| due <= now) {
+            (self.rotations, self.rotated_at) = (self.rotations + 1, now);
+        } else if gone.is_empty() {
+            return Changed::default();
+        }
+        self.assign(gone, topics)
+    }
+
+    fn next_rotation(&self) -> Option<Duration> {
+        (self.rotates && self.is_partial)
+            .then(|| self.rotated_at + self.settings.heartbeat_interval * ROTATION_HEARTBEATS)
     }
 
     pub fn topics_changed(&mut self, topics: &dyn Topics) -> Changed {
@@ -229,7 +250,8 @@ impl ShareGroup {
         let pairs_per_pass: usize =
             existing.iter().map(|(_, count, members)| members.len().max(*count)).sum();
         let passes = (self.pairs_max / pairs_per_pass.max(1)).max(1);
-        let (mut assigned, mut turn) = (vec![Vec::new(); self.members.len()], 0);
+        self.is_partial = existing.iter().any(|(_, count, members)| passes < members.len().min(*count));
+        let (mut assigned, mut turn) = (vec![Vec::new(); self.members.len()], self.rotations * passes);
         for (id, count, members) in existing {
             for index in 0..members.len().max(count) {
                 for pass in 0..passes.min(members.len()).min(count) {
@@ -274,7 +296,7 @@ impl ShareGroup {
     }
 
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.members.values().map(|it| it.deadline).min()
+        self.members.values().map(|it| it.deadline).chain(self.next_rotation()).min()
     }
 
     pub fn state(&self) -> GroupState {

@@ -234,6 +234,35 @@ fn members_get_as_many_partitions_as_the_limit_of_pairs_allows() {
 }
 
 #[test]
+fn in_a_large_work_queue_each_member_gets_every_partition_in_turn() {
+    let settings = MemberSettings {
+        session_timeout: seconds(4500),
+        heartbeat_interval: seconds(5),
+        max_size: 9,
+        epoch_min: 0,
+    };
+    for (members, partitions, pairs_max, is_partial) in
+        [(6, 9, 18, true), (7, 5, 14, true), (3, 6, 18, false)]
+    {
+        let mut group = ShareGroup::new(GroupEpoch(0), [], settings, Duration::ZERO);
+        (group.pairs_max, group.rotates) = (pairs_max, true);
+        for member in 0..members {
+            let joining = heartbeat(&member.to_string(), 0, Some(&[&"t".repeat(partitions)]));
+            group.heartbeat(&joining, &ByLength, Duration::ZERO).unwrap();
+        }
+        let mut pairs = ottla_lean::SortedSet::new();
+        for round in 1..=4 {
+            for (at, member) in group.describe(&ByLength).members.into_iter().enumerate() {
+                pairs.extend(member.assignment[0].partitions.iter().map(|it| (at, it.0)));
+            }
+            assert_eq!(group.next_deadline() == Some(seconds(30) * round), is_partial);
+            assert_eq!(group.tick(&ByLength, seconds(30) * round).epoch, is_partial);
+        }
+        assert_eq!(pairs.len(), members * partitions);
+    }
+}
+
+#[test]
 fn members_share_partitions_and_are_fenced_and_expire() {
     let settings = MemberSettings {
         session_timeout: seconds(45),

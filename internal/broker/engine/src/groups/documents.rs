@@ -325,16 +325,9 @@ struct ShareMemberDocument {
     topics: Vec<Arc<str>>,
 }
 
-pub(super) fn share_row(id: &Arc<str>, epoch: GroupEpoch) -> GroupRow {
+pub(super) fn share_row(id: &Arc<str>, epoch: GroupEpoch, empty_since: Option<TimestampMs>) -> GroupRow {
     let (kind, state) = (GroupKind::Share, write(FIRST_VERSION, ShareDocument {}));
-    GroupRow {
-        id: id.clone(),
-        kind,
-        epoch: epoch.0,
-        protocol_type: kind.name().into(),
-        state,
-        empty_since: None,
-    }
+    GroupRow { id: id.clone(), kind, epoch: epoch.0, protocol_type: kind.name().into(), state, empty_since }
 }
 
 pub(super) fn share_member_row(id: &MemberId, profile: &MemberProfile) -> MemberRow {

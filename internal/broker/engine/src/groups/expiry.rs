@@ -3,18 +3,24 @@
 //! The offsets of a group without members expire some time after the last member left, or after their commit
 //! if the group never had members. The offsets of a group with members expire some time after their commit if
 //! no member subscribes to the topic. A group with neither members nor offsets is deleted.
+//! The positions of a share group never expire, because a member that returns would skip or repeat jobs.
 //!
 //! The store finds groups whose offsets may have expired. The owner task of the groups makes the final
 //! decision, because only it knows the members.
 
 use std::{collections::HashSet, sync::Arc};
 
-use ottla_coordinator::consumer::Topics as _;
+use ottla_coordinator::{consumer::Topics as _, share::ShareGroup};
 use ottla_records::TopicId;
 use ottla_storage::{Expirable, Expired, Expiry, GroupKind, OffsetKey, StateStoreError};
 
-use super::{error::GroupError, group::EMPTY, handle::Groups, parts::GroupParts};
-use crate::{Topic, internal::MARK_PREFIX, losses, settings::awaited_groups};
+use super::{
+    error::GroupError,
+    group::EMPTY,
+    handle::Groups,
+    parts::{GroupParts, awaits},
+};
+use crate::{internal::MARK_PREFIX, losses};
 
 /// How many groups one call to the store returns.
 const PAGE: usize = 200;
@@ -31,7 +37,7 @@ pub(super) async fn sweep(groups: &Groups) -> Result<(), GroupError> {
     let expiry = Expiry { now, retention_ms };
     expire_of_memberless(groups, expiry).await?;
     expire_of_unsubscribed(groups, expiry).await?;
-    forget_empty(groups).await?;
+    forget_empty(groups, expiry).await?;
     Ok(groups.store().tidy_offsets(now).await?)
 }
 
@@ -94,6 +100,7 @@ async fn expire(groups: &Groups, group: &str, which: Expirable, expiry: Expiry) 
     let (parts, topics) = (groups.parts(), groups.parts().catalog.topics());
     let is_stopped = which == Expirable::OfMemberless;
     let mut rows = losses::offsets_of(&parts.env, group).await?;
+    // A topic that waits for a group would keep its records for ever without the group's offsets.
     if is_stopped
         && rows.iter().filter_map(|row| topics.with_id(row.key.topic)).any(|topic| awaits(topic, group))
     {
@@ -147,24 +154,21 @@ async fn delete_expired(
     }
 }
 
-/// A topic that waits for a group would keep its records for ever without the group's offsets.
-fn awaits(topic: &Topic, group: &str) -> bool {
-    awaited_groups(&topic.given).any(|it| it == group)
-}
-
-/// Deletes the groups that have neither members nor offsets. As in Kafka, share groups stay until somebody deletes them.
-async fn forget_empty(groups: &Groups) -> Result<(), GroupError> {
+/// Deletes the groups that have neither members nor offsets.
+async fn forget_empty(groups: &Groups, expiry: Expiry) -> Result<(), GroupError> {
     let store = groups.store();
     let mut last: Option<Arc<str>> = None;
     loop {
         let page = store.list_groups(last.as_deref(), PAGE).await?;
         let Some(end) = page.last() else { return Ok(()) };
         last = Some(end.id.clone());
-        for group in page
-            .into_iter()
-            .filter(|it| it.kind.is_some_and(|kind| kind != GroupKind::Share) && !it.has_members)
-        {
-            if groups.parts().env.ownership.coordinates(&group.id) && !store.has_offsets(&group.id).await? {
+        for group in page.into_iter().filter(|it| it.kind.is_some() && !it.has_members) {
+            if !groups.parts().env.ownership.coordinates(&group.id) {
+                continue;
+            }
+            if group.kind == Some(GroupKind::Share) {
+                forget_unused_share_group(groups, &group.id, expiry).await?;
+            } else if !store.has_offsets(&group.id).await? {
                 let forget = groups.ask(&group.id, |group, step, requester| {
                     // Offsets that were committed since the check are kept.
                     if !group.has_members() && !group.is_share_group() {
@@ -177,4 +181,26 @@ async fn forget_empty(groups: &Groups) -> Result<(), GroupError> {
             }
         }
     }
+}
+
+/// Deletes a share group that has no settings and no position in any topic, and that has been empty for the retention of offsets.
+async fn forget_unused_share_group(groups: &Groups, id: &str, expiry: Expiry) -> Result<(), GroupError> {
+    let (store, settings) = (groups.store(), &groups.parts().env.live_settings);
+    if settings.group_settings(id) != Default::default() {
+        return Ok(());
+    }
+    let Some(row) = store.load_group(id).await?.map(|it| it.row) else { return Ok(()) };
+    // Release 0.5 has stored no time.
+    if row.empty_since.is_some_and(|it| it > expiry.cutoff()) || !store.shares(id, None).await?.is_empty() {
+        return Ok(());
+    }
+    let epoch = row.epoch;
+    let forget = groups.ask(id, move |group, step, requester| {
+        // Each join and each reset since the check has raised the epoch.
+        if group.machine_as::<ShareGroup>().is_some_and(|it| it.epoch().0 == epoch) {
+            let _ = group.delete(step);
+        }
+        drop(requester.send(Ok(())));
+    });
+    forget.await
 }

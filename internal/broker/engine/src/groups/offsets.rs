@@ -32,10 +32,13 @@ impl Groups {
         claim: CommitClaim,
         offsets: Vec<OffsetRow>,
     ) -> Result<(), GroupError> {
+        // A reset is a commit without a membership.
+        let reset = if claim.epoch < 0 { self.parts().awaited(group, &offsets) } else { Vec::new() };
         let begun =
             self.begin_commit(group, claim, offsets, |store, id, rows| store.commit_offsets(id, rows));
-        let stored = begun.await?;
-        Ok(stored.await?)
+        begun.await?.await?;
+        self.parts().hold_records(reset).await;
+        Ok(())
     }
 
     /// Commits offsets for an administrator, even if the group has members. A share group takes none.
@@ -44,6 +47,7 @@ impl Groups {
         group: &str,
         mut offsets: Vec<OffsetRow>,
     ) -> Result<(), GroupError> {
+        let reset = self.parts().awaited(group, &offsets);
         let begun = self.run_short(group, move |group, parts| {
             if group.machine.kind() == GroupKind::Share {
                 return Err(GroupError::OtherKind);
@@ -53,7 +57,9 @@ impl Groups {
                 parts.env.storage.groups().commit_offsets(&group.id, offsets)
             }))
         });
-        Ok(begun.await?.await?)
+        begun.await?.await?;
+        self.parts().hold_records(reset).await;
+        Ok(())
     }
 
     /// Moves a group to these offsets, which belong to one topic. Returns whether it had members that may read the topic.
@@ -68,6 +74,7 @@ impl Groups {
     ) -> Result<bool, GroupError> {
         let present = self.fetch_offsets(group, None, offsets.iter().map(|it| it.key).collect()).await?;
         let (sender, begun) = oneshot::channel();
+        let reset = self.parts().awaited(group, &offsets);
         self.ask_classic(group, move |group, step, token| {
             if group.is_share_group() {
                 return Err(GroupError::OtherKind);
@@ -105,6 +112,7 @@ impl Groups {
         let (stored, had_members) = begun.await.map_err(|_| GroupError::Stopping)?;
         if let Some(stored) = stored {
             stored.await?;
+            self.parts().hold_records(reset).await;
         }
         Ok(had_members)
     }

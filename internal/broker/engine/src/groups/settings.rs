@@ -86,6 +86,10 @@ impl GroupSettings {
         MemberSettings { epoch_min: self.consumer.epoch_min, ..QueueSettings::of(&own, &self.broker).members }
     }
 
+    pub(super) fn is_work_queue(&self, group: &str) -> bool {
+        self.own.read().get(group).is_some_and(|own| QueueSettings::of(own, &self.broker).is_work_queue)
+    }
+
     pub(super) fn streams(&self, group: &str) -> StreamsSettings {
         let own = self.own.read().get(group).cloned().unwrap_or_default();
         StreamsSettings { epoch_min: self.consumer.epoch_min, ..own.streams(&self.broker) }

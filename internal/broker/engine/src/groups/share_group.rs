@@ -56,12 +56,13 @@ impl Groups {
         group: &str,
         starts: Vec<(OffsetKey, Offset)>,
     ) -> Result<(), GroupError> {
+        let positions = starts.clone();
         self.change_share_offsets(group, true, move |step| {
             let (parts, topics) = (&step.context.parts, step.context.parts.catalog.topics());
             let reset = |(partition, start): (OffsetKey, Offset)| {
                 let (topic, key) =
                     (topics.with_id(partition.topic)?, ShareKey { group: step.id.clone(), partition });
-                topic.hold_for_queues(partition.partition.0);
+                parts.env.reader_holds.hold(topic, partition.partition.0, start);
                 let bounds = topic.partition(partition.partition.0)?.bounds();
                 // The records that are already gone must not count as deleted jobs.
                 let start = start.max(bounds.log_start);
@@ -70,7 +71,9 @@ impl Groups {
             };
             starts.into_iter().filter_map(reset).collect()
         })
-        .await
+        .await?;
+        self.parts().hold_records(positions).await;
+        Ok(())
     }
 
     /// Makes a group without members forget these topics (DeleteShareGroupOffsets).
@@ -156,8 +159,9 @@ pub(super) fn restore(
 /// Adds the changed rows to the step.
 fn record(shares: &mut ShareGroup, changed: Changed, step: &mut Step<'_>) {
     shares.take_new_topics().into_iter().for_each(|topic| start_at_beginning(topic, step));
+    let empty_since = (shares.member_count() == 0).then(|| step.context.parts.env.clock.wall());
     let (group, rows) = (&step.id, &mut step.outcome.changes);
-    rows.extend(changed.epoch.then(|| GroupChange::PutGroup(share_row(group, shares.epoch()))));
+    rows.extend(changed.epoch.then(|| GroupChange::PutGroup(share_row(group, shares.epoch(), empty_since))));
     rows.extend(changed.members.iter().map(|id| match shares.profile(id) {
         Some(profile) => {
             GroupChange::PutMember { group: group.clone(), member: share_member_row(id, profile) }
@@ -210,6 +214,7 @@ impl StateMachine for ShareGroup {
     fn configure(&mut self, id: &str, settings: &GroupSettings) {
         self.settings = settings.share(id);
         self.pairs_max = (settings.broker.memory.queues / BYTES_PER_PAIR).min(PAIRS_MAX);
+        self.rotates = settings.is_work_queue(id);
     }
 
     fn next_deadline(&self) -> Option<Duration> {

@@ -65,7 +65,7 @@ impl Queues {
         let key = ShareKey { group: group.clone(), partition: topic.offset_key(partition) };
         // A claim of an existing row would end the locks of its workers.
         if env.storage.groups().shares(group, Some(key.partition)).await?.is_empty() {
-            topic.hold_for_queues(partition);
+            env.reader_holds.hold(topic, partition, bounds.log_start);
             let row =
                 share_rows::start_at(key.clone(), bounds.log_start, topic.partitions.len(), &*env.random);
             let row = ShareRow { log: (bounds.log_start, bounds.high_watermark), ..row };
@@ -74,6 +74,8 @@ impl Queues {
                 .claim_share(key, row.version, Some(row))
                 .await?
                 .ok_or(QueueError::NoGroup)?;
+            // A review may have read the rows meanwhile.
+            env.reader_holds.hold(topic, partition, bounds.log_start);
         }
         Ok(())
     }

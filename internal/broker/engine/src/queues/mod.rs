@@ -6,12 +6,14 @@
 //! | `queue` | [`Queue`]: one group in one partition, with its row |
 //! | `fetch` | reads records, and acquires them; `remaining_offsets` finds the records of a compacted batch |
 //! | `pace` | how many jobs a fetch may take |
+//! | `isolation` | lets a job that may have crashed a worker run alone |
 //! | `cut` | removes the records that a fetch has not acquired from its batches |
 //! | `jobs` | acquires decoded records |
 //! | `notes` | why attempts have failed, for dead letters |
 //! | `pages` | moves parts of large windows to the store and back |
 //! | `finished_jobs` | reads and sets the finished jobs for an undelete |
 //! | `start` | where a group begins |
+//! | `dead_rows` | finds the dead records that a stop has left without letters |
 //! | `rewind` | moves rows back after a log was cut |
 //! | `progress` | how far a group has come, for any broker; `empty_offsets` counts the offsets without jobs |
 //! | `outcomes`, `causes` | the counts of outcomes, and the conditions for lost jobs |
@@ -28,9 +30,11 @@ mod awaited;
 mod causes;
 mod context;
 mod cut;
+mod dead_rows;
 mod empty_offsets;
 mod fetch;
 mod finished_jobs;
+mod isolation;
 mod jobs;
 mod notes;
 mod outcomes;
@@ -47,14 +51,16 @@ mod start;
 mod table;
 
 pub(crate) use self::fetch::headers;
+pub(crate) use self::isolation::ISOLATION_CALL;
 pub(crate) use self::progress::PROGRESS_CALL;
 pub(crate) use self::queue::DeadRecords;
 pub use self::{
     context::QueueError,
     cut::Cut,
     fetch::{QueueRequest, Taken, prepare_fetches},
+    isolation::{Admission, Isolation},
     jobs::Job,
-    notes::{FailureNote, explain_failure},
+    notes::{FailureNote, explain_failure, follow_notes},
     outcomes::{named_outcomes, sum_outcomes},
     pace::{Allowance, Pace},
     progress::Progress,

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use ottla_budget::Reservation;
-use ottla_coordinator::share::{Holder, State, Window};
+use ottla_coordinator::share::{Acknowledgement, Holder, Outcome, State, Window};
 use ottla_lean::SortedMap;
 use serde::{Deserialize, Serialize};
 
@@ -29,9 +29,42 @@ pub struct FailureNote {
     pub delay_ms: Option<u64>,
 }
 
+/// A note as the member of a group sends it.
+#[derive(Deserialize)]
+struct MemberNote {
+    #[serde(flatten)]
+    failure: FailureNote,
+    /// Whether the worker releases the job without having started it. Release 0.5 ignores this.
+    #[serde(default)]
+    unstarted: bool,
+}
+
 /// The notes of one queue, by offset.
 #[derive(Default)]
 pub(super) struct Notes(SortedMap<i64, (FailureNote, Reservation)>);
+
+/// Reads the notes that a member has sent with these ascending acknowledgements. The release of a job that has not started
+/// undoes its delivery, and is removed from the acknowledgements.
+pub fn follow_notes(queue: &Queue, holder: Holder, json: &[u8], acknowledgements: &mut Vec<Acknowledgement>) {
+    let notes = serde_json::Deserializer::from_slice(json).into_iter::<(i64, MemberNote)>();
+    for (offset, note) in notes.map_while(Result::ok) {
+        let at = acknowledgements.partition_point(|it| it.offsets.end <= offset);
+        let release = acknowledgements
+            .get(at)
+            .filter(|it| it.outcome == Outcome::Release && it.offsets.contains(&offset));
+        let is_held = || queue.with(|it| it.window.run_at(offset).is_held_by(holder)).unwrap_or(false);
+        if let Some(Acknowledgement { offsets, outcome }) =
+            release.filter(|_| note.unstarted && is_held()).cloned()
+        {
+            queue.put_back(holder, offset..offset + 1);
+            let rest =
+                [offsets.start..offset, offset + 1..offsets.end].into_iter().filter(|it| !it.is_empty());
+            acknowledgements.splice(at..=at, rest.map(|offsets| Acknowledgement { offsets, outcome }));
+        } else {
+            explain_failure(queue, holder, offset, note.failure);
+        }
+    }
+}
 
 /// Attaches a note to the next answer of a worker for one of its jobs. The note is dropped if the queues lack the memory.
 pub fn explain_failure(queue: &Queue, holder: Holder, offset: i64, note: FailureNote) {

@@ -101,11 +101,11 @@ impl Pace {
     }
 
     /// The broker only guesses that the jobs are as quick as the last ones. They must not run twice if that is wrong, so each gets
-    /// the time of a whole round. A member that asks for an exact number has made its own choice.
+    /// the time of a whole lock. A member that asks for an exact number has made its own choice.
     fn extension_for(&self, asked: &QueueRequest, jobs: i64) -> Duration {
         let jobs = if asked.is_exact { 0 } else { self.held + jobs };
-        let rounds = jobs.min((EXTENDED_LOCKS_MAX * ROUNDS_PER_LOCK).into()) as u32;
-        (self.lock * rounds / ROUNDS_PER_LOCK).min(EXTENDED_LOCK_MAX).saturating_sub(self.lock)
+        let locks = jobs.min(EXTENDED_LOCKS_MAX.into()) as u32;
+        (self.lock * locks).min(EXTENDED_LOCK_MAX).saturating_sub(self.lock)
     }
 
     fn jobs_for(&self, asked: &QueueRequest, part_of_backlog: i64) -> i64 {
@@ -156,8 +156,8 @@ mod tests {
             let (pace, asked) = (Pace { lock, ..Pace::default() }, QueueRequest { is_exact, ..ASKED });
             [1, 3, 6, 500].map(|jobs| (lock + pace.extension_for(&asked, jobs)).as_secs())
         };
-        assert_eq!(seconds(LOCK, false), [30, 30, 60, 300]);
-        assert_eq!(seconds(LOCK / 10, false), [3, 3, 6, 30]);
+        assert_eq!(seconds(LOCK, false), [30, 90, 180, 300]);
+        assert_eq!(seconds(LOCK / 10, false), [3, 9, 18, 30]);
         assert_eq!([seconds(LOCK * 20, false), seconds(LOCK, true)], [[600; 4], [30; 4]]);
     }
 

@@ -185,9 +185,13 @@ impl Queue {
     /// Whether a session must answer its jobs before it gets more. After a crash, a job's last delivery must be the only one of its
     /// worker, even if that prefetches. `queues` are all open queues of the session.
     pub fn must_finish_first(holder: Holder, queues: &[&Self]) -> bool {
-        let isolates = |it: &Loaded| it.window.isolates(holder, &it.settings.rules);
-        queues.iter().any(|queue| queue.state.lock().as_ref().is_some_and(isolates))
+        queues.iter().any(|queue| queue.isolates(holder))
             && queues.iter().any(|queue| queue.is_held_by(holder))
+    }
+
+    /// See [`Window::isolates`].
+    pub(super) fn isolates(&self, holder: Holder) -> bool {
+        self.state.lock().as_ref().is_some_and(|it| it.window.isolates(holder, &it.settings.rules))
     }
 
     /// Releases the records of a session.
@@ -445,10 +449,7 @@ impl Queue {
             (self.context.env.storage.groups(), share_rows::new_version(&*self.context.env.random));
         let row = match store.claim_share(self.key.clone(), version, None).await? {
             Some(row) => row,
-            None => {
-                let new = self.context.first_row(&self.key, &self.log).await?;
-                store.claim_share(self.key.clone(), version, Some(new)).await?.ok_or(QueueError::NoGroup)?
-            }
+            None => self.context.claim_first_row(&self.key, version, &self.log).await?,
         };
         let window = share_rows::decode(&row, &*self.context.env.clock);
         let (mut window, mut origin) =

@@ -48,6 +48,7 @@ impl Queues {
     }
 
     async fn release_finished(&self) -> Result<(), StateStoreError> {
+        self.context.env.reader_holds.begin_review();
         let topics = self.context.catalog.topics();
         let waiting = || topics.all().filter(|it| it.waits_for_readers());
         // Later records stay until the next review, because a new group may want them.
@@ -62,12 +63,15 @@ impl Queues {
         .await?;
         self.review(waiting().any(|it| it.settings.waits_for_queues).then_some(&mut holds)).await?;
         let present = self.context.catalog.topics();
-        for topic in waiting().filter(|it| present.with_id(it.id).is_some_and(|now| Arc::ptr_eq(it, now))) {
-            for (log, hold) in topic.partitions.iter().zip(&holds[&topic.id]) {
-                log.release_before(Offset::ZERO.max(*hold));
-            }
-        }
+        let unchanged = waiting().filter(|it| present.with_id(it.id).is_some_and(|now| Arc::ptr_eq(it, now)));
+        let found = unchanged.flat_map(|topic| topic.partitions.iter().zip(holds[&topic.id].iter().copied()));
+        self.context.env.reader_holds.release(found.collect());
         Ok(())
+    }
+
+    /// Keeps the records to which another broker has reset a group.
+    pub(crate) fn hold_for_peer(&self, positions: &[u8]) {
+        self.context.env.reader_holds.hold_for_peer(&self.context.catalog.topics(), positions);
     }
 
     /// Lowers the holds of the topics that wait for queues to the starts of the share groups, and counts deleted jobs.

@@ -9,10 +9,27 @@ use super::context::{QueueContext, QueueError};
 use crate::{settings::StartRule, share_rows};
 
 impl QueueContext {
-    pub(super) async fn first_row(&self, key: &ShareKey, log: &Arc<dyn Log>) -> Result<ShareRow, QueueError> {
+    /// Claims a row with this version, and stores the first one if there is none.
+    pub(super) async fn claim_first_row(
+        &self,
+        key: &ShareKey,
+        version: i64,
+        log: &Arc<dyn Log>,
+    ) -> Result<ShareRow, QueueError> {
+        let new = ShareRow { version, ..self.first_row(key, log).await? };
+        let row = self.env.storage.groups().claim_share(key.clone(), version, Some(new)).await?;
+        let row = row.ok_or(QueueError::NoGroup)?;
+        // A review may have read the rows meanwhile.
+        if let Some(topic) = self.catalog.topics().with_id(key.partition.topic) {
+            self.env.reader_holds.hold(topic, key.partition.partition.0, row.start);
+        }
+        Ok(row)
+    }
+
+    async fn first_row(&self, key: &ShareKey, log: &Arc<dyn Log>) -> Result<ShareRow, QueueError> {
         let (at, rule) = (key.partition, self.env.live_settings.queue_settings(&key.group).start);
         let topic = self.catalog.topics().with_id(at.topic).cloned().ok_or(ReadError::Deleted)?;
-        topic.hold_for_queues(at.partition.0);
+        self.env.reader_holds.hold(&topic, at.partition.0, Offset::ZERO);
         // A partition that was added after the group had begun has only records that are new to it.
         let first = OffsetKey { partition: PartitionIndex(0), ..at };
         let known = self

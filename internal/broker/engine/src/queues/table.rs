@@ -18,10 +18,11 @@ use tokio::{sync::Notify, time::sleep};
 use super::{
     context::{QueueContext, QueueError},
     empty_offsets::EmptyOffsets,
+    isolation::Members,
     pressure,
     queue::Queue,
 };
-use crate::{Catalog, Env, Topic, records::RecordReader, waiting::WaitingRecords};
+use crate::{Catalog, Env, Topic, records::RecordReader, share_rows::new_version, waiting::WaitingRecords};
 
 /// How often locks and waits are checked while there are queues.
 const TICK: Duration = Duration::from_millis(50);
@@ -33,6 +34,7 @@ pub struct Queues {
     /// The queues that sessions use, or that have work left.
     pub(super) table: Mutex<SortedMap<ShareKey, Arc<Queue>>>,
     pub(super) empty_offsets: EmptyOffsets,
+    pub(super) members: Members,
     /// A hash of the log starts before which all deleted jobs are counted.
     pub(super) reviewed_log_starts: AtomicU64,
     /// Until when each group counts as having HTTP workers, on the monotonic clock.
@@ -63,6 +65,7 @@ impl Queues {
             context,
             table: Mutex::default(),
             empty_offsets: EmptyOffsets::default(),
+            members: Members::default(),
             reviewed_log_starts: AtomicU64::new(0),
             http_workers: Mutex::default(),
             last_holder: AtomicU64::new(0),
@@ -128,9 +131,8 @@ impl Queues {
         let store = self.context.env.storage.groups();
         if let Some(log) = topic.partition(partition)
             && store.shares(group, Some(key.partition)).await.is_ok_and(|rows| rows.is_empty())
-            && let Ok(row) = self.context.first_row(&key, log).await
         {
-            let _ = store.claim_share(key, row.version, Some(row)).await;
+            let _ = self.context.claim_first_row(&key, new_version(&*self.context.env.random), log).await;
         }
     }
 

@@ -1,13 +1,13 @@
 //! Jobs that fail: late accepts, crashes, outages, and more jobs in back-off than a window holds.
 
 use ottla_engine::{coordinator::share::Counts, share_rows};
-use ottla_protocol::ErrorCode;
+use ottla_protocol::{ErrorCode, FAILURE_NOTES};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{QueueChange, RouteSummary, ShareRow};
 use ottla_testing_internal::{TestBroker, eventually};
 
 use crate::{
-    share_groups::{ACCEPT, Member, RELEASE, configure, heartbeat, progress},
+    share_groups::{ACCEPT, Member, RELEASE, acquired, configure, heartbeat, progress},
     support::{Topic, batch, create_with, produce},
 };
 
@@ -162,4 +162,20 @@ fn the_pages_of_a_deleted_row_are_deleted() {
     assert_eq!(routes(&broker).len(), 1);
     wait(broker.broker().queues().cancel_unused_pages()).unwrap();
     assert!(eventually(|| routes(&broker).is_empty()));
+}
+
+#[test]
+fn a_released_job_that_has_not_started_keeps_its_delivery() {
+    let broker = TestBroker::start(&[]);
+    let mut member = Member::join(&broker, "m", &fill(&broker, 4, &[]));
+    assert_eq!(member.take(4), [(0, 3, 1)]);
+    let mut request = member.request(&[(0..=2, RELEASE), (3..=3, ACCEPT)], 4, 0);
+    let notes = [1, 1, 3, i64::MAX].map(|offset| format!(r#"[{offset},{{"unstarted":true}}]"#)).concat();
+    request.topics[0].partitions[0].unknown_tagged_fields.insert(FAILURE_NOTES, notes.into());
+    let answer = member.client.call(2, &request).responses.remove(0).partitions.remove(0);
+    assert_eq!(
+        (answer.acknowledge_error_code, acquired(&answer)),
+        (ErrorCode::NONE, vec![(0, 0, 2), (1, 1, 1), (2, 2, 2)])
+    );
+    assert_eq!(counts(&broker), Counts { accepted: 1, retried: 2, ..Counts::default() });
 }

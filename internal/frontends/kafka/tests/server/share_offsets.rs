@@ -1,5 +1,7 @@
 //! Altering, describing and deleting the offsets of share groups. The error codes are those of Apache Kafka 4.4.0.
 
+use std::{sync::Arc, time::Duration};
+
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -11,13 +13,17 @@ use ottla_protocol::{
         describe_share_group_offsets::{
             DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
         },
+        list_groups::ListGroupsRequest,
         share_group_heartbeat::ShareGroupHeartbeatRequest,
     },
 };
-use ottla_testing_internal::{TestBroker, TestClient};
+use ottla_storage::{Clock, ManualClock, SystemClock};
+use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
     members::{commit_one, committed},
+    share_groups::configure,
     support::create,
 };
 
@@ -101,4 +107,26 @@ fn only_an_empty_share_group_can_lose_offsets() {
     assert_eq!(client.call(1, &joining).error_code, ErrorCode::NONE);
     assert_eq!(delete(client, "q", &["t"]), Err(ErrorCode::NON_EMPTY_GROUP));
     assert_eq!(topics_with_offsets(client, "q"), ["t"]);
+}
+
+#[test]
+fn only_a_share_group_without_positions_and_settings_expires() {
+    let clock = Arc::new(ManualClock::at(SystemClock::new().wall().0));
+    let settings = &["offsets.retention.check.interval.ms=20", "offsets.retention.minutes=1"];
+    let setup = Setup { clock: clock.clone(), settings, ..Setup::default() };
+    let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
+    let client = &mut broker.client();
+    create(client, "t", 1);
+    configure(client, &[]);
+    assert_eq!(alter(client, "positioned", "t", 0), ErrorCode::NONE);
+    for (group, seconds) in [("q", 0), ("unused", 50), ("young", 20)] {
+        assert_eq!(alter(client, group, "t", 0), ErrorCode::NONE);
+        assert_eq!(delete(client, group, &["t"]), Ok(vec![ErrorCode::NONE]));
+        clock.advance(Duration::from_secs(seconds));
+    }
+    let mut groups = || {
+        let listed = client.call(5, &ListGroupsRequest::default()).groups;
+        Vec::from_iter(listed.iter().map(|it| it.group_id.as_str().to_owned()))
+    };
+    assert!(eventually(|| groups() == ["positioned", "q", "young"]), "{:?}", groups());
 }

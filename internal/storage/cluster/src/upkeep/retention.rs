@@ -170,7 +170,9 @@ async fn expire(
     let (mut snapshots, mut deleted) = (Vec::new(), Vec::new());
     for (log, limit, _) in moves {
         let snapshot = Snapshot::of(&upkeep.state.read(), log.id());
-        let Some(mut snapshot) = snapshot else { continue };
+        // A group may have been reset since the limit was computed.
+        let is_kept = log.opened.settings.lock().kept_from.is_some_and(|kept| kept < limit.start);
+        let Some(mut snapshot) = snapshot.filter(|_| !is_kept) else { continue };
         let before = snapshot.row.start;
         if snapshot.start_at(limit.start) {
             deletion_notes(&log).begin(snapshot.row.start, DeletedBy::Retention);

@@ -103,12 +103,12 @@ impl Endpoint {
         self.obstacle.replace(Some((since, why)));
     }
 
-    /// Lets the jobs fail that wait for a connection.
+    /// Gives back the jobs that wait for a connection.
     pub fn stop_waiting(&self) {
         self.is_stopping.set(true);
     }
 
-    /// The job waits here for a connection, because a release would use up a delivery.
+    /// The job waits here for a connection, because Apache Kafka and release 0.5 count each release as a delivery.
     pub async fn run(&self, job: &Job) -> Outcome {
         let mut headers = self.headers.clone();
         for (name, value) in job.facts() {
@@ -136,6 +136,7 @@ impl Endpoint {
             Ok(Response { status: 200..300, .. }) => Outcome::Done,
             Ok(response) => Outcome::Failed(self.fault(response)),
             Err(HttpError::Timeout(_)) => Outcome::failed("no response within --job-timeout".into()),
+            Err(HttpError::NotConnected { why, .. }) => Outcome::NotSent(why),
             Err(error) => Outcome::failed(error.to_string()),
         }
     }

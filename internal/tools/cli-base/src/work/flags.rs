@@ -11,6 +11,7 @@ Exit code 0 or a status of 2xx accepts the job. After any other outcome, the que
 
 The program gets the job's value on its standard input, and the variables OTTLA_JOB_TOPIC, OTTLA_JOB_PARTITION,
 OTTLA_JOB_OFFSET, OTTLA_JOB_DELIVERY and OTTLA_JOB_KEY. A record's header trace-id becomes OTTLA_JOB_HEADER_TRACE_ID.
+OTTLA_JOB_OMITTED names the key and the headers that are missing because they are binary, long or repeated.
 A URL gets headers such as Ottla-Job-Offset, and the record's content-type.
 
 Ctrl-C or SIGTERM lets the running jobs finish. A second signal kills them.";

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_client::consumer::Record;
-use ottla_lean::SortedMap;
+use ottla_lean::{SortedMap, SortedSet};
 use serde_json::json;
 
 /// How much of the end of an error output a dead letter gets.
@@ -27,6 +27,8 @@ pub enum Outcome {
     Failed(Fault),
     /// The fault is the worker's, so it must take no further job.
     NotStarted(String),
+    /// The URL has got no byte of the job.
+    NotSent(String),
 }
 
 /// Why an attempt has failed.
@@ -44,12 +46,16 @@ pub struct Fault {
 impl Job {
     /// The job's variables or HTTP headers, without their prefix. The names have only capitals, digits and underscores.
     pub fn facts(&self) -> SortedMap<String, String> {
-        let mut facts = self.headers();
+        let (mut facts, omitted) = self.headers();
         facts.insert("TOPIC".into(), self.record.topic().to_string());
         facts.insert("PARTITION".into(), self.record.partition().to_string());
         facts.insert("OFFSET".into(), self.record.offset().to_string());
         facts.insert("DELIVERY".into(), self.delivery.to_string());
-        facts.extend(self.record.key().and_then(short_text).map(|key| ("KEY".into(), key.into())));
+        let key = self.record.key().map(short_text);
+        facts.extend(key.flatten().map(|key| ("KEY".into(), key.into())));
+        let mut lists = Vec::from_iter((key == Some(None)).then(|| "KEY".to_owned()));
+        lists.extend((!omitted.is_empty()).then(|| short_list(&omitted)));
+        facts.extend((!lists.is_empty()).then(|| ("OMITTED".into(), lists.join(","))));
         facts
     }
 
@@ -62,22 +68,26 @@ impl Job {
         self.record.headers().filter(|it| it.name.eq_ignore_ascii_case("content-type")).last()?.value
     }
 
-    /// The last header of a name counts.
-    fn headers(&self) -> SortedMap<String, String> {
-        let (mut headers, mut bytes) = (SortedMap::new(), 0);
+    /// The last header of a name counts. Also returns the names of the headers that the job does not get.
+    fn headers(&self) -> (SortedMap<String, String>, SortedSet<String>) {
+        let (mut headers, mut omitted, mut bytes) = (SortedMap::new(), SortedSet::new(), 0);
         let plain = |it: char| if it.is_ascii_alphanumeric() { it.to_ascii_uppercase() } else { '_' };
         for header in self.record.headers() {
             let name = String::from_iter("HEADER_".chars().chain(header.name.chars().map(plain)));
-            headers.remove(&name);
+            if headers.remove(&name).is_some() {
+                omitted.insert(name.clone());
+            }
             if let Some(value) = header.value.and_then(short_text)
                 && headers.len() < HEADERS_MAX
                 && bytes + name.len() + value.len() <= HEADERS_BYTES_MAX
             {
                 bytes += name.len() + value.len();
                 headers.insert(name, value.to_owned());
+            } else {
+                omitted.insert(name);
             }
         }
-        headers
+        (headers, omitted)
     }
 }
 
@@ -95,6 +105,24 @@ impl Fault {
         let delay_ms = self.delay.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
         json!([offset, { "error": self.reason, "output": output, "delay_ms": delay_ms }]).to_string().into()
     }
+}
+
+/// The note for the broker about a job that has not started, so that its delivery does not count.
+pub fn unstarted_note(offset: i64, reason: &str) -> Vec<u8> {
+    json!([offset, { "error": reason, "unstarted": true }]).to_string().into()
+}
+
+/// Joins names with commas. The list ends with `...` if it lacks space for some.
+fn short_list(names: &SortedSet<String>) -> String {
+    let (mut bytes, mut listed) = (0, Vec::new());
+    for name in names.iter().filter(|it| it.len() < TEXT_BYTES_MAX) {
+        bytes += name.len() + 1;
+        listed.extend((bytes <= TEXT_BYTES_MAX).then_some(name.as_str()));
+    }
+    if listed.len() < names.len() {
+        listed.push("...");
+    }
+    listed.join(",")
 }
 
 fn short_text(bytes: &[u8]) -> Option<&str> {

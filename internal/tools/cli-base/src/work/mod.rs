@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 pub use self::flags::Flags;
 use self::{
     endpoint::Endpoint,
-    job::{Fault, Job, Outcome},
+    job::{Job, Outcome, unstarted_note},
     program::Program,
     settled::{JobId, Settled},
 };
@@ -233,7 +233,12 @@ impl Worker<'_> {
             }
             Outcome::NotStarted(reason) => {
                 self.give_up(Failure::other(&reason));
-                Fault { reason, ..Fault::default() }
+                return give_back(record, &reason);
+            }
+            Outcome::NotSent(reason) => {
+                // The worker must pause first, or it would get the job again at once.
+                self.tick();
+                return give_back(record, &reason);
             }
         };
         self.failed += 1;
@@ -360,6 +365,13 @@ async fn has_jobs_in_backoff(admin: &Admin, queue: &str) -> Result<bool> {
 
 async fn receive(consumer: &mut ShareConsumer, fetches: bool) -> Result<Option<ShareRecord>, Error> {
     if fetches { consumer.recv().await.map(Some) } else { consumer.recv_remaining().await }
+}
+
+/// Releases a job that has not started.
+fn give_back(mut record: ShareRecord, reason: &str) {
+    note_job(&record, "has not started", reason);
+    record.explain(unstarted_note(record.offset(), reason));
+    record.release();
 }
 
 fn note_job(record: &ShareRecord, verb: &str, reason: &str) {

@@ -124,6 +124,8 @@ impl<'a> Program<'a> {
         command
             .envs(job.facts().into_iter().map(|(name, value)| (format!("{VARIABLE_PREFIX}{name}"), value)));
         let output = self.keeps_output.then(|| ErrorOutput::of(&mut command)).transpose()?;
+        #[cfg(target_os = "linux")]
+        end_with_worker(&mut command);
         let mut groups = groups();
         let child = command.spawn()?;
         groups.push(Pid::from_child(&child));
@@ -167,6 +169,14 @@ impl Drop for Process {
     fn drop(&mut self) {
         groups().retain(|it| *it != Pid::from_child(&self.child));
     }
+}
+
+/// Makes the kernel stop the program if the worker is killed, because the broker then gives the job to another worker.
+#[cfg(target_os = "linux")]
+fn end_with_worker(command: &mut Command) {
+    let request = || Ok(rustix::process::set_parent_process_death_signal(Some(Signal::TERM))?);
+    // SAFETY: between fork and exec, the closure makes one system call. It neither allocates nor locks.
+    unsafe { command.pre_exec(request) };
 }
 
 /// This file needs no writable directory, which a container may lack.

@@ -127,6 +127,7 @@ impl Window {
 
     /// Ends the locks and the waits that are due. Returns whether there were such locks: a stored wait ends by itself.
     pub fn tick(&mut self, rules: &Rules, now: Duration) -> bool {
+        self.probes.paused_at = self.is_paused(rules).then(|| self.probes.paused_at.unwrap_or(now));
         let mut is_changed = false;
         for index in 0..self.runs.list().len() {
             let run = self.runs.list()[index];
@@ -154,15 +155,14 @@ impl Window {
     fn end_locks(&mut self, ends: &dyn Fn(Holder, Duration) -> bool, rules: &Rules, now: Duration) -> bool {
         let is_ended = |run: &Run| matches!(run.state, State::Held(holder, until) if ends(holder, until));
         let ended = Vec::from_iter(self.runs().filter(|(_, run)| is_ended(run)));
-        let Some((first, _)) = ended.first() else { return false };
-        let are_several = ended.len() > 1 || first.end - first.start > 1;
+        if ended.is_empty() {
+            return false;
+        }
         let ending = Ending { rules, now, pause: self.pause(rules), chosen: None };
         for (offsets, run) in ended {
-            // Any of them may have crashed the worker. So a last delivery is repeated once, alone.
-            let is_repeated = rules.is_work_queue
-                && are_several
-                && !run.is_unanswered
-                && rules.is_next_last(run.deliveries - 1);
+            // A job of any partition may have crashed the worker. So a last delivery is repeated once, alone.
+            let is_repeated =
+                rules.is_work_queue && !run.is_unanswered && rules.is_next_last(run.deliveries - 1);
             let deliveries = if is_repeated { rules.deliveries_max - 1 } else { run.deliveries };
             let next = self.failed(&offsets, deliveries, &ending);
             self.runs.set(offsets.start, Run { is_unanswered: next.state != State::Finished, ..next });
@@ -210,7 +210,12 @@ impl Window {
         let &Ending { rules, now, pause, chosen } = ending;
         let earlier = deliveries.saturating_sub(1);
         if pause.stops(earlier) {
-            deliveries = earlier;
+            if !self.probes_count(rules, now) {
+                deliveries = earlier;
+            } else if deliveries >= rules.deliveries_max {
+                self.forget_failures_of(offsets);
+                return self.given_up(offsets, deliveries, Cause::Exhausted, rules);
+            }
         } else {
             self.note_failure(offsets, deliveries, rules, now);
             if deliveries >= rules.deliveries_max {

@@ -39,6 +39,8 @@ pub(super) struct Probes {
     pub(super) count: u32,
     /// How many probes have gone out since the last success.
     pub(super) fruitless: u32,
+    /// When a tick first saw the current pause.
+    pub(super) paused_at: Option<Duration>,
 }
 
 /// The figures that a work queue's window exchanges with the others of its group, in [`Window::judge_together`].

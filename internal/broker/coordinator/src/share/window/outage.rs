@@ -1,7 +1,7 @@
 //! Tells an outage from bad jobs, and pauses the deliveries of a work queue that has a back-off.
 //!
 //! Retries pause first, because only they can use up a job. New jobs pause much later, so good jobs get past many bad ones.
-//! During a pause, single jobs go out as *probes*, and their failures do not count. Other groups only hold new jobs back.
+//! During a pause, single jobs go out as *probes*, and their failures count only after many hours. Other groups only hold new jobs back.
 
 use std::{ops::Range, time::Duration};
 
@@ -19,6 +19,8 @@ const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 const PROBES_PER_STEP: u32 = 30;
 /// The first probe waits for the back-off, but no longer than this.
 const FIRST_PROBE_MAX: Duration = Duration::from_secs(5);
+/// After a pause of this length, the jobs may be hopeless. A night's outage is shorter.
+const PATIENCE: Duration = Duration::from_secs(12 * 3600);
 /// A probe can split a run. With more runs than this, probes go in the order of their offsets.
 const SPREAD_RUNS_MAX: usize = 2048;
 /// The multiples of this fraction of 2^32 spread evenly, however many there are.
@@ -123,6 +125,17 @@ impl Window {
         self.probes.offset.filter(|it| *it < self.end() && self.runs.at(*it).state == State::Available)
     }
 
+    /// Whether a failed probe uses up a delivery. It never does if that would drop the job.
+    pub(super) fn probes_count(&self, rules: &Rules, now: Duration) -> bool {
+        rules.has_dead_letters && self.probes.paused_at.is_some_and(|since| now >= since + PATIENCE)
+    }
+
+    /// Lets a pause end when few jobs are left besides these, whose probes have used up their deliveries.
+    pub(super) fn forget_failures_of(&mut self, offsets: &Range<i64>) {
+        let left = self.jobs_left() - (offsets.end - offsets.start);
+        self.history.failures = self.history.failures.min(left);
+    }
+
     pub(super) fn pause(&self, rules: &Rules) -> Pause {
         match self.is_paused(rules) {
             false => Pause::None,
@@ -201,6 +214,11 @@ impl Window {
 
     /// An upper bound for the unfinished jobs that no accept has followed.
     fn suspects(&self) -> i64 {
-        self.runs.totals().unfinished().min(self.end().saturating_sub(self.history.accepted_end)).max(0)
+        self.jobs_left().min(self.end().saturating_sub(self.history.accepted_end)).max(0)
+    }
+
+    /// The unfinished jobs that are not given up.
+    fn jobs_left(&self) -> i64 {
+        self.runs.totals().unfinished() - self.runs.totals().dead
     }
 }

@@ -418,3 +418,30 @@ fn offsets_behind_the_end_are_finished_until_the_window_is_full() {
     assert!(!window.finish_ahead([5..7, 8..9, 10..11].into_iter(), 4));
     assert_eq!((window.end(), window.finished()), (9, 3));
 }
+
+#[test]
+fn hopeless_jobs_become_dead_letters_after_a_long_pause_but_are_never_dropped() {
+    for (jobs, has_dead_letters, dead) in [(10, true, 10), (25, true, 25), (10, false, 0)] {
+        let mut it = Partition::new(jobs, Rules { has_dead_letters, ..RULES });
+        it.work(60, |_| false);
+        it.pass(11 * HOUR);
+        it.work(600, |_| false);
+        assert!(it.window.runs().all(|(_, run)| run.deliveries == 1));
+        it.pass(HOUR);
+        it.work(3600, |_| false);
+        assert_eq!((it.window.runs.totals().dead, it.accepted_and_dropped()), (dead, (0, 0)));
+        assert_eq!(it.window.is_paused(&it.rules), !has_dead_letters);
+    }
+}
+
+#[test]
+fn a_last_delivery_is_repeated_once_if_a_job_of_another_partition_may_have_crashed_its_worker() {
+    let mut it = Partition::new(1, Rules { deliveries_max: 2, backoff: Duration::ZERO, ..RULES });
+    it.take(ONE, 1);
+    it.answer(ONE, 0..1, Release, None).unwrap();
+    for dropped in [0, 1] {
+        assert_eq!(it.take(ONE, 1), [0]);
+        it.window.give_back(ONE, &it.rules, it.now);
+        assert_eq!(it.accepted_and_dropped(), (0, dropped));
+    }
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_engine::{
     coordinator::share::{Acknowledgement, Outcome},
-    queues::explain_failure,
+    queues::follow_notes,
     settings::QueueSettings,
 };
 use ottla_lean::SortedMap;
@@ -110,7 +110,7 @@ pub(super) async fn begin(
     let mut begun = SortedMap::new();
     for (key, Answers { batches, notes }) in answers {
         let apply = async {
-            let (topic, acknowledgements) = (context.shared_topic(key)?, read(&batches, is_renewal)?);
+            let (topic, mut acknowledgements) = (context.shared_topic(key)?, read(&batches, is_renewal)?);
             if !settings.may_renew && acknowledgements.iter().any(|it| it.outcome == Outcome::Renew) {
                 return Err(refusal(
                     ErrorCode::INVALID_RECORD_STATE,
@@ -118,8 +118,7 @@ pub(super) async fn begin(
                 ));
             }
             let queue = session.queue(&topic, key).await.map_err(|error| context.refusal_of(&error))?;
-            let notes = serde_json::Deserializer::from_slice(notes).into_iter().map_while(Result::ok);
-            notes.for_each(|(offset, note)| explain_failure(&queue, session.holder, offset, note));
+            follow_notes(&queue, session.holder, notes, &mut acknowledgements);
             let durable = queue.acknowledge(session.holder, &acknowledgements).await;
             Ok(Box::pin(durable.map_err(|error| context.refusal_of(&error))?) as BoxFuture<_>)
         };

@@ -212,10 +212,12 @@ async fn fetch(
             && candidates.iter().any(|(_, queue)| queue.may_have_jobs())
         {
             let all = Vec::from_iter(queues.iter().map(|(_, it)| &**it));
-            if Queue::must_finish_first(session.holder, &all) {
-                deadline = deadline.min(Instant::now() + FINISH_FIRST_WAIT);
-            } else {
+            // The admission can wait for other brokers, and the member may leave meanwhile.
+            let admission = session.isolation.admit(&all, pace.is_some()).await;
+            if admission.is_some() && session.has_reader() {
                 take(context, session, asked, Allowance::of(pace, &asked, &all), &candidates, results).await;
+            } else {
+                deadline = deadline.min(Instant::now() + FINISH_FIRST_WAIT);
             }
         }
         queues.retain(|(key, _)| !results.partitions.contains_key(key));
