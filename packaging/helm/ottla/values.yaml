@@ -93,6 +93,8 @@ external:
 http:
   # More host names for the console and the registry, such as that of an Ingress.
   hosts: []
+  # Whether the console, the metrics and the registry refuse plain HTTP. It needs tlsSecret. With adminPasswordSecret, they always do.
+  requireTls: false
 
 registry:
   # Whether port 8081 serves the schema registry.

@@ -12,7 +12,13 @@ pod:
   settings: { advertise: "INTERNAL://ottla-0.ottla-headless.123.svc:9092" }
 tls-with-service:
   values: { advertise: service, tlsSecret: { name: tls } }
-  settings: { advertise: "INTERNAL://ottla.123.svc:9092" }
+  settings: { advertise: "INTERNAL://ottla.123.svc:9092", http.security: none }
+tls-on-every-port:
+  values: { tlsSecret: { name: tls }, http: { requireTls: true } }
+  settings: { http.security: encrypted }
+tls-on-every-port-with-users:
+  values: { tlsSecret: { name: tls }, http: { requireTls: true }, adminPasswordSecret: { name: admin } }
+  settings: { http.security: tls }
 text:
   values:
     fullnameOverride: "no"

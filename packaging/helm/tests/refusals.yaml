@@ -18,6 +18,7 @@ region needs: { cluster: { <<: *cluster, bucket: { url: "gs://a", region: b } } 
 needs cluster.bucket.account: { cluster: { <<: *cluster, bucket: { url: "az://a" } } }
 external.host needs {id}: { cluster: *cluster, external: { host: a } }
 would need no password: { mqtt: { enabled: true, service: { type: NodePort } } }
+requireTls needs tlsSecret.name: { http: { requireTls: true } }
 needs mqtt.enabled: { mqtt: { routes: [{ filter: a, topic: b }] } }
 remove memory.budget: { settings: { memory: { budget: 1GiB } } }
 use secretSettings: { settings: { ssl.key.password: a } }

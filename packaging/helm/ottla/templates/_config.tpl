@@ -20,6 +20,7 @@
   {{- $_ := set $all "listener.security.protocol.map" (printf "INTERNAL:%s,EXTERNAL:%s" $protocol $protocol) -}}
   {{- /* HTTP is as open as the Kafka port, unless `settings` says otherwise. */ -}}
   {{- $_ := set $all "http.security" (get (dict "SASL_SSL" "tls" "SASL_PLAINTEXT" "password") $protocol | default "none") -}}
+  {{- if and .Values.http.requireTls (eq $protocol "SSL") }}{{ $_ := set $all "http.security" "encrypted" }}{{ end -}}
   {{- if .Values.registry.enabled }}{{ $_ := set $all "registry.listen" ":8081" }}{{ end -}}
   {{- if .Values.mqtt.enabled }}{{ $_ := set $all "mqtt.listen" (print $protocol "://:" (include "ottla.mqttPort" .)) }}{{ end -}}
   {{- with .Values.tlsSecret.name -}}

@@ -60,6 +60,7 @@
     {{- fail "external.host needs {id}, as in kafka-{id}.example.com, because clients must reach each broker of a cluster" -}}
   {{- end -}}
   {{- if and .mqtt.routes (not .mqtt.enabled) }}{{ fail "mqtt.routes needs mqtt.enabled=true" }}{{ end -}}
+  {{- if and .http.requireTls (not .tlsSecret.name) }}{{ fail "http.requireTls needs tlsSecret.name" }}{{ end -}}
   {{- $isExposed := or .external.host (and .mqtt.enabled (ne .mqtt.service.type "ClusterIP")) -}}
   {{- if and $isExposed (not .adminPasswordSecret.name) (not .exposeWithoutPassword) -}}
     {{- fail "clients outside Kubernetes would need no password; set adminPasswordSecret.name, or exposeWithoutPassword=true" -}}
