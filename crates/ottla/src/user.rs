@@ -43,7 +43,7 @@ enum UserError {
     Unknown(String),
     #[error("a stopped broker has no connections: leave out --data to reach the running broker")]
     NotRunning,
-    #[error("--client-config and --topic need a running broker: start it, and leave out --data")]
+    #[error("lock, --client-config and --topic need a running broker: start it, and leave out --data")]
     NeedsBroker,
     #[error("the system refused a resource: {0}")]
     System(#[from] io::Error),
@@ -74,6 +74,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
                 Command::Remove { name, .. } => remove(name, data).await,
                 Command::List => list(data).await,
                 Command::Disconnect { .. } => Err(UserError::NotRunning),
+                Command::Lock { .. } => Err(UserError::NeedsBroker),
             }
         })
     });

@@ -136,6 +136,7 @@ fn remote_access(security: &str) -> RemoteAccess {
     match security {
         "none" => RemoteAccess::Open,
         "password" => RemoteAccess::Password,
+        "encrypted" => RemoteAccess::Encrypted,
         _ => RemoteAccess::Tls,
     }
 }
@@ -195,6 +196,8 @@ fn describe(wanted: SocketAddr, address: SocketAddr, access: &Access, port: Port
             " (from elsewhere only with https and a user; see registry.security)"
         }
         RemoteAccess::Tls => " (from elsewhere only with https and a user; see http.security)",
+        RemoteAccess::Encrypted if access.authenticates => " (from elsewhere only with https and a user)",
+        RemoteAccess::Encrypted => " (open to everyone who can reach this machine with https)",
         RemoteAccess::Open if !access.authenticates => " (open to everyone who can reach this machine)",
         _ => " (passwords can cross the network in clear text)",
     };

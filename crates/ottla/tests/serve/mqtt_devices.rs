@@ -90,3 +90,33 @@ fn the_calls_need_permissions_and_can_end_a_users_connections_in_every_protocol(
     let off = json!({ "error": "this broker does not serve MQTT; start it with --mqtt" });
     assert_eq!(without.call("GET", "/api/v1/mqtt/sessions", &Value::Null), (404, off));
 }
+
+#[test]
+fn a_locked_user_loses_its_connections_and_all_permissions_until_the_denies_are_removed() {
+    let args = "--listen PLAINTEXT://127.0.0.1:0 --mqtt SASL_PLAINTEXT://127.0.0.1:0 --set super.users=User:ANONYMOUS";
+    let web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
+    let shell = Shell::new(web.broker.addresses[0]);
+    shell.check(
+        "echo secret | ottla user add ann && ottla acl add --user '*' --operation write --topic mqtt >/dev/null",
+        "Added ann.\n",
+    );
+    let hello = Hello { login: Some(("ann", "secret")), ..Hello::new("d") };
+    let (connect, message) = (|| Client::connect(address(&web.broker), &hello), Message::new("a", "", 1));
+    let mut device = connect();
+    assert_eq!(device.try_publish(&message), 0);
+    shell.check("ottla user lock ann --yes", "Locked out ann.\n");
+    assert_eq!(device.receive(), Got::Disconnect(0x87));
+    assert_eq!(connect().try_publish(&message), 0x87);
+    shell.check("ottla acl remove --user ann --deny --yes >/dev/null 2>&1", "");
+    assert_eq!(connect().try_publish(&message), 0);
+    shell.check("ottla user lock CN=device,O=shop --yes", "Locked out CN=device,O=shop.\n");
+    shell.check("ottla user lock ANONYMOUS --yes 2>&1 | grep -c 'is a super user' || true", "1\n");
+}
+
+#[test]
+fn locking_one_user_never_locks_out_the_others() {
+    let args = "--listen PLAINTEXT://127.0.0.1:0 --mqtt SASL_PLAINTEXT://127.0.0.1:0 --set allow.everyone.if.no.acl.found=true";
+    let web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
+    let shell = Shell::new(web.broker.addresses[0]);
+    shell.check("ottla user lock ann --yes 2>&1 | grep -c 'the other users too' || true", "1\n");
+}

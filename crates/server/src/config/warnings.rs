@@ -6,9 +6,10 @@
 use std::net::IpAddr;
 
 use ottla_engine::{
-    rules::Flaw,
+    rules::{ANONYMOUS, Flaw, NameRules},
     settings::{BROKER, BrokerSettings, Brokers, Setting, SettingChange, SettingChanges, Value},
 };
+use ottla_lean::SortedSet;
 use ottla_text::urls::without_secrets;
 
 use super::{Config, Place, http::REGISTRY_SECURITY, listeners::Protocol, values};
@@ -45,8 +46,44 @@ impl Config {
         all.chain(self.provider_warnings())
             .chain(self.unused_tls())
             .chain(self.unused_registry_security())
+            .chain(self.shared_super_users())
             .chain(contradiction(&self.settings))
             .collect()
+    }
+
+    /// Finds the tokens and certificates that can have the name of a super user, if users also log in in another way.
+    fn shared_super_users(&self) -> Vec<String> {
+        let kafka = self.listeners.iter().map(|it| (it, false));
+        let (mut has_passwords, mut warnings) = (false, SortedSet::new());
+        let mut names = self.settings.super_users.iter().filter_map(|it| it.strip_prefix("User:"));
+        let Some(user) = names.find(|name| *name != ANONYMOUS && !name.contains('=')) else {
+            return Vec::new();
+        };
+        for (listener, is_mqtt) in kafka.chain(self.mqtt.listeners.iter().map(|it| (it, true))) {
+            let Ok(settings) = self.settings_of(&listener.name) else { continue };
+            let start = format!("listener {}:", listener.name);
+            if listener.protocol.sasl {
+                let mechanisms = &settings.sasl_mechanisms;
+                has_passwords |= is_mqtt || mechanisms.iter().any(|it| it != "OAUTHBEARER");
+                let has_tokens = !is_mqtt && mechanisms.iter().any(|it| it == "OAUTHBEARER");
+                let prefix = "sasl.oauthbearer.user.prefix";
+                if has_tokens && settings.given(prefix).is_none() {
+                    warnings.insert(format!(
+                        "{start} a token with the name {user:?} is a super user. Set {prefix}, or make it empty to allow that"
+                    ));
+                }
+            } else if listener.protocol.tls
+                && settings.client_certificates != "none"
+                && let Ok(rules) = NameRules::parse(&settings.certificate_rules)
+                && rules.apply(&format!("CN={user}")).is_some_and(|name| name == user)
+            {
+                warnings.insert(format!(
+                    "{start} a certificate with CN={user} is a super user. Add a prefix in ssl.principal.mapping.rules"
+                ));
+            }
+        }
+        let has_several_sources = has_passwords || warnings.len() > 1;
+        warnings.into_iter().filter(|_| has_several_sources).collect()
     }
 
     fn unused_registry_security(&self) -> Option<String> {

@@ -106,6 +106,7 @@ fn rules(settings: &BrokerSettings) -> Rules {
         },
         issuer: text(settings, "sasl.oauthbearer.expected.issuer"),
         user_claim: claim("sasl.oauthbearer.sub.claim.name", "sub"),
+        user_prefix: text(settings, "sasl.oauthbearer.user.prefix").unwrap_or_default(),
         scope_claim: claim("sasl.oauthbearer.scope.claim.name", "scope"),
         clock_skew: Duration::from_secs(number(settings, "sasl.oauthbearer.clock.skew.seconds")),
     }
@@ -393,6 +394,7 @@ mod tests {
             ("sasl.oauthbearer.expected.audience", "kafka,other"),
             ("sasl.oauthbearer.expected.issuer", "me"),
             ("sasl.oauthbearer.sub.claim.name", "email"),
+            ("sasl.oauthbearer.user.prefix", "token-"),
             ("sasl.oauthbearer.scope.claim.name", "scp"),
             ("sasl.oauthbearer.clock.skew.seconds", "0"),
         ] {
@@ -401,7 +403,7 @@ mod tests {
         let tokens = checker(&settings).unwrap();
         let mut claims =
             json!({"email": "a@b", "iat": 1, "exp": 10, "iss": "me", "aud": "other", "scope": ""});
-        let user = TokenUser { name: "a@b".into(), expires_in: Duration::from_secs(5) };
+        let user = TokenUser { name: "token-a@b".into(), expires_in: Duration::from_secs(5) };
         assert_eq!(tokens.check(&issuer.token(&claims)), Some(user));
         claims["exp"] = 5.into();
         assert_eq!(tokens.check(&issuer.token(&claims)), None);

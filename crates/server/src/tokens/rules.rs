@@ -23,6 +23,8 @@ pub struct Rules {
     pub issuer: Option<String>,
     /// The claim that holds the name of the user.
     pub user_claim: String,
+    /// The user's name is this text and the claim.
+    pub user_prefix: String,
     /// The claim that holds the scopes. They give no permissions, but must be valid.
     pub scope_claim: String,
     /// How far the clock of the issuer may be off.
@@ -69,8 +71,8 @@ pub fn check(token: &str, keys: &Keys, rules: &Rules, now_ms: i64) -> Result<Tok
     let name = name.filter(|name| {
         !name.is_empty() && name.len() <= SECURITY_TEXT_MAX && !name.chars().any(char::is_control)
     });
-    let name = name.ok_or(Refusal::Claim("with the name of the user"))?.to_owned();
-    Ok(TokenUser { name, expires_in })
+    let name = name.ok_or(Refusal::Claim("with the name of the user"))?;
+    Ok(TokenUser { name: [&*rules.user_prefix, name].concat(), expires_in })
 }
 
 /// Checks the signature, and returns the claims.

@@ -7,6 +7,7 @@
 //! | `network` | ranges of IP addresses |
 //! | `resource` | operations, resources and patterns of names |
 //! | `scram` | SCRAM (RFC 5802): stored credentials, and the server's side of an exchange |
+//! | `decoys` | credentials for unknown users that look like the stored ones |
 //! | `plain` | the message of SASL PLAIN (RFC 4616) |
 //! | `certificate_name` | the names of users that follow from their certificates |
 //! | `quota` | quotas, and which one counts for a client |
@@ -17,6 +18,7 @@
 
 mod acl;
 mod certificate_name;
+mod decoys;
 mod der;
 mod flaw;
 mod network;
@@ -30,6 +32,7 @@ mod subject;
 
 pub use acl::{Acl, AclFilter, Acls, Client, NameFilter, Permission, Policy, Reason};
 pub use certificate_name::{InvalidRules, NameRules, distinguished_name};
+pub use decoys::Decoys;
 pub use flaw::Flaw;
 pub use network::Network;
 pub use password::{PASSWORD_BYTES_MAX, check_password};

@@ -51,7 +51,7 @@ impl Mechanism {
         }
     }
 
-    fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
+    pub(crate) fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => hmac::HMAC_SHA256,
             Self::Sha512 => hmac::HMAC_SHA512,
@@ -228,6 +228,11 @@ impl Exchange {
         let server_first = format!("r={nonce},s={salt},i={}", credential.iterations);
         let message = server_first.clone().into_bytes();
         (Self { credential, first, nonce, server_first }, message)
+    }
+
+    /// The user that the client claims to be.
+    pub fn user(&self) -> &str {
+        &self.first.user
     }
 
     /// Checks the client's last message. Returns the name of the user and the server's last message.

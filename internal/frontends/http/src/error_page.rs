@@ -40,6 +40,9 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Reply {
             "<p>Pages of other sites may not use this broker. If you trust the address, copy it into a new tab.</p>",
         ),
         Refusal::NeedsTls(setting) => needs_tls(setting),
+        Refusal::NeedsOnlyTls(_) => {
+            page("This address needs https", "<p>Begin the address with <code>https://</code>.</p>")
+        }
     };
     reply.with_status(Error::from(refusal).status)
 }

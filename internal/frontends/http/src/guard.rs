@@ -20,6 +20,8 @@ pub enum RemoteAccess {
     Tls,
     /// A user.
     Password,
+    /// TLS.
+    Encrypted,
     /// The same as clients on this machine.
     Open,
 }
@@ -48,6 +50,7 @@ pub(crate) enum Refusal {
     OtherOrigin,
     /// With the narrowest setting that admits the request.
     NeedsTls(&'static str),
+    NeedsOnlyTls(&'static str),
 }
 
 impl From<Refusal> for Error {
@@ -63,6 +66,9 @@ impl From<Refusal> for Error {
             Refusal::NeedsTls(setting) => Self::forbidden(format!(
                 "clients on other machines, or outside the container, need https and a user. \
                  Set {setting}=password to do without TLS, or {setting}=none to do without both"
+            )),
+            Refusal::NeedsOnlyTls(setting) => Self::forbidden(format!(
+                "clients on other machines, or outside the container, need https; see {setting}"
             )),
         }
     }
@@ -89,10 +95,12 @@ impl Access {
             return Err(Refusal::OtherOrigin);
         }
         let remote = if source.is_loopback() { RemoteAccess::Open } else { own_rule.unwrap_or(self.remote) };
-        if remote == RemoteAccess::Tls && !peer.has_tls.get() {
-            return Err(Refusal::NeedsTls(setting));
+        match remote {
+            RemoteAccess::Tls if !peer.has_tls.get() => Err(Refusal::NeedsTls(setting)),
+            RemoteAccess::Encrypted if !peer.has_tls.get() => Err(Refusal::NeedsOnlyTls(setting)),
+            RemoteAccess::Tls | RemoteAccess::Password => Ok(true),
+            RemoteAccess::Encrypted | RemoteAccess::Open => Ok(self.authenticates),
         }
-        Ok(self.authenticates || remote != RemoteAccess::Open)
     }
 
     fn knows(&self, name: &str) -> bool {
@@ -180,6 +188,22 @@ mod tests {
             }
         }
         assert_eq!(admitted(&Access { remote: Open, ..Access::default() }, "any_alias"), []);
+    }
+
+    #[test]
+    fn encrypted_needs_tls_on_every_port_but_no_user() {
+        let access = Access { remote: Encrypted, ..Access::default() };
+        for (port, path) in [(Port::Main, "/"), (Port::Main, "/metrics"), (Port::Registry, "/subjects")] {
+            let (request, neighbour) = (request(path, &[("host", "localhost")]), peer(NEIGHBOUR, port));
+            assert!(matches!(access.admit(&request, &neighbour), Err(Refusal::NeedsOnlyTls(_))), "{path}");
+            assert_eq!(access.admit(&request, &peer("127.0.0.1", port)), Ok(false));
+            neighbour.has_tls.set(true);
+            assert_eq!(access.admit(&request, &neighbour), Ok(false));
+            assert_eq!(
+                Access { authenticates: true, ..access.clone() }.admit(&request, &neighbour),
+                Ok(true)
+            );
+        }
     }
 
     #[test]

@@ -98,8 +98,7 @@ impl Context {
         let Self { session, authentication, peer, .. } = self;
         // In a box, so that the task of a connection has this state only while it needs it.
         Box::pin(async {
-            let attempt =
-                authentication.attempt(*peer, Login::Connection, session.listener.failure_delay).await;
+            let attempt = authentication.attempt(*peer, Login::Connection, session.listener.failure_delay);
             let received = session.receive(message, self.broker(), &attempt).await;
             if received.is_err() {
                 let why = "the client did not authenticate: its user, password or token is wrong";

@@ -89,10 +89,13 @@ impl Dialogue {
                 }
                 Err(_) => Step::Refused,
             },
-            Self::Scram(exchange) => match exchange.finish(message) {
-                Ok((user, answer)) => Step::Done { user, answer, expires_in: None },
-                Err(ScramError::Invalid | ScramError::Extension | ScramError::Refused) => Step::Refused,
-            },
+            Self::Scram(exchange) => {
+                attempt.take_turn(exchange.user()).await;
+                match exchange.finish(message) {
+                    Ok((user, answer)) => Step::Done { user, answer, expires_in: None },
+                    Err(ScramError::Invalid | ScramError::Extension | ScramError::Refused) => Step::Refused,
+                }
+            }
             Self::Begun(SaslMechanism::OAuthBearer) => {
                 let token = bearer_token(message).and_then(|(token, claimed)| {
                     tokens?.check(token).filter(|user| claimed.is_none_or(|name| name == user.name))

@@ -6,7 +6,8 @@ use ottla_engine::{
     AUDIT,
     rules::{Client, Operation, ResourceKind},
 };
-use ottla_network::Login;
+use ottla_mqtt_protocol::Connect;
+use ottla_network::{Login, Probation};
 
 use crate::{
     permissions::{Identity, USER_LEVEL},
@@ -19,18 +20,29 @@ const PREFIX: &str = "mqtt:";
 const USER_LEVELS_MAX: usize = 4;
 
 impl Server {
-    /// Whether a user has this password. A failure returns after a delay.
+    /// Whether a user has this password. A failure returns after a delay. The error says why the client cannot wait for the check.
     pub(crate) async fn check_password(
         &self,
         user: &str,
-        password: &[u8],
+        connect: &Connect<'_>,
         peer: SocketAddr,
         listener: &ListenerSecurity,
-    ) -> bool {
-        let attempt = self.network.passwords.attempt(peer, Login::Connection, listener.failure_delay).await;
-        let is_correct = attempt.check(user, password).await;
+        probation: &Probation,
+    ) -> Result<bool, &'static str> {
+        let attempt = self.network.passwords.attempt(peer, Login::Connection, listener.failure_delay);
+        let attempt = attempt.of_client(connect.client_id);
+        // Guesses that wait must not keep the other clients of their address from their handshakes.
+        let is_slowed = attempt.is_slowed(user);
+        if is_slowed {
+            probation.free_slots();
+        }
+        let is_correct = tokio::select! {
+            biased;
+            is_correct = attempt.check(user, connect.password.unwrap_or_default()) => is_correct,
+            why = probation.failure(), if is_slowed => return Err(why),
+        };
         attempt.end(is_correct).await;
-        is_correct
+        Ok(is_correct)
     }
 
     /// Whether a client may read or write any topic.

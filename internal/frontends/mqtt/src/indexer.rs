@@ -46,8 +46,9 @@ impl Server {
             return Ok(());
         }
         let rows = Arc::new(rows);
-        let copy = rows.clone();
-        let written = index.run(move |db| db.put_all(&*copy)).await;
+        let (copy, most) = (rows.clone(), self.retained_max());
+        let written = index.run(move |db| db.put_retained(&copy, most)).await;
+        let written = written.map(|left_out| left_out.iter().for_each(|topic| self.report_unretained(topic)));
         if written.is_err() {
             self.hub.borrow_mut().retained.put_back(Arc::unwrap_or_clone(rows));
         }

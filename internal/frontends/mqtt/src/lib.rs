@@ -18,11 +18,12 @@
 //! | `hub` | sessions, subscriptions and queues in memory, without I/O |
 //! | `index`, `indexer` | a temporary database with the retained messages and the disconnected sessions |
 //! | `parking` | moves sessions between the hub and the index |
+//! | `downtime` | how long the stored sessions have been absent, if the clock may be wrong |
 //! | `journal` | saves hub and index in a compacted topic, and restores them |
 //! | `format`, `session_format` | the journal's records |
 //! | `operator`, `figures`, `events` | answers for operators, the topics below `$SYS/`, and records of connects |
 //! | `causes` | the conditions that only MQTT has |
-//! | `memory` | the limits of memory |
+//! | `memory`, `limits` | the limits of memory, and those of the stored state |
 //!
 //! Architecture invariant: all of this runs on one network thread, so only the index has a lock. No task holds a borrow
 //! while it waits.
@@ -32,6 +33,7 @@ mod backlog;
 mod causes;
 mod commit;
 mod connection;
+mod downtime;
 mod events;
 mod figures;
 mod follower;
@@ -42,6 +44,7 @@ mod hub;
 mod index;
 mod indexer;
 mod journal;
+mod limits;
 mod memory;
 mod operator;
 mod outbox;

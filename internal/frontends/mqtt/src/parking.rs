@@ -69,6 +69,9 @@ impl Server {
     /// Publishes the wills of parked sessions and ends those sessions when that is due, for ever.
     pub(crate) async fn keep_deadlines(&self) {
         loop {
+            if let Err(error) = self.count_downtime().await {
+                self.broker().failures().failed("ending MQTT sessions", &error);
+            }
             let now = self.hub.borrow().now();
             // A journal that cannot save must not collect more and more changes.
             let may_fetch = self.hub.borrow().changes.ended.len() < 10_000;

@@ -1,6 +1,6 @@
 //! A client's identity, and the permissions whose names are filters.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc};
 
 use ottla_engine::{Broker, rules::MQTT_FILTER_PREFIX};
 use ottla_mqtt_protocol::{FilterTree, names};
@@ -81,10 +81,11 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn new(user: &str, client_id: &str, peer: SocketAddr) -> Self {
+    /// Without an address, only the permissions for all hosts count.
+    pub(crate) fn new(user: &str, client_id: &str, address: Option<IpAddr>) -> Self {
         Self {
             principal: format!("User:{user}").into(),
-            host: peer.ip().to_canonical().to_string().into(),
+            host: address.map(|it| it.to_canonical().to_string()).unwrap_or_default().into(),
             key: format!("{user}\0{client_id}").into(),
         }
     }

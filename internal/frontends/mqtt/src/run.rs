@@ -146,6 +146,7 @@ impl Server {
         self.hub.borrow_mut().unsaved_routes = (saved_routes.as_ref() != Some(&self.route_history))
             .then(|| format::encode_routes(&self.route_history));
         self.replay(publishers, &ends).await;
+        self.warn_of_missing_limits();
         tokio::select! {
             biased;
             () = self.confirm_routes(saved_routes.as_ref()) => {}

@@ -1,5 +1,7 @@
 //! The journal's values for a session, and for the parts of its subscriptions.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut};
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_mqtt_protocol::{Options, Properties, QoS, names};
@@ -17,7 +19,7 @@ use crate::{
     },
     hub::{
         Entry, History, Proof, Receipt, SavedScans, SavedSession, Session, Stage, Subscription, Will,
-        share_topic,
+        WillOwner, share_topic,
     },
     memory::Memory,
     record::Location,
@@ -30,6 +32,10 @@ const FOR_NEW_SUBSCRIPTION: u8 = 1 << 4;
 const HAS_ID: u8 = 1 << 5;
 const HAS_TOPIC: u8 = 1 << 6;
 
+/// The topic of the entry that precedes a will, and describes its owner. Versions before 0.6.0 read it as a will, and use only the
+/// last one of the list.
+const OWNER: &str = "$owner";
+
 /// `left_at` is a time of the wall clock. `entries` replace those of the queue.
 pub(crate) fn encode_session(
     session: &Session,
@@ -41,7 +47,8 @@ pub(crate) fn encode_session(
     out.put_u64(session.token);
     out.put_u32(session.expiry);
     put_list(&mut out, left_at, |out, time| out.put_i64(time.0));
-    put_list(&mut out, &session.will, |out, will| {
+    let owner = session.will.as_deref().and_then(owner_entry);
+    put_list(&mut out, owner.iter().chain(session.will.as_deref()), |out, will| {
         put_bytes(out, will.topic.as_bytes());
         out.put_slice(&[will.qos as u8, will.retain.into()]);
         put_bytes(out, &will.properties);
@@ -85,7 +92,12 @@ pub(crate) fn decode_session(key: &str, value: &[u8], memory: &Memory) -> Option
     session.is_stored = true;
     session.expiry = rest.try_get_u32().ok()?;
     session.left_at = list(rest, |rest| rest.try_get_i64().ok().map(TimestampMs))?.pop();
-    session.will = list(rest, will)?.pop();
+    let mut wills = list(rest, |rest| will(rest, &session.key))?;
+    session.will = wills.pop();
+    if let Some((will, entry)) = session.will.as_mut().zip(wills.pop()) {
+        will.owner.address = Some(str::from_utf8(&entry.payload).ok()?.parse().ok()?);
+        will.owner.has_password = entry.retain;
+    }
     let mut saved =
         SavedSession { session, subscriptions: Vec::new(), scans: None, seen: Positions::default() };
     if saved.session.is_persistent() {
@@ -176,7 +188,19 @@ fn put_subscription(out: &mut Vec<u8>, subscription: &Subscription) {
     });
 }
 
-fn will(rest: &mut &[u8]) -> Option<Box<Will>> {
+fn owner_entry(Will { owner, .. }: &Will) -> Option<Will> {
+    Some(Will {
+        topic: OWNER.into(),
+        qos: QoS::AtMostOnce,
+        retain: owner.has_password,
+        properties: Box::default(),
+        payload: owner.address?.to_string().into_bytes().into(),
+        saved: None,
+        owner: owner.clone(),
+    })
+}
+
+fn will(rest: &mut &[u8], key: &Arc<str>) -> Option<Box<Will>> {
     let (topic, qos, retain) = (text(rest).filter(|it| names::is_name(it))?.into(), qos(rest)?, flag(rest)?);
     let properties = bytes(rest).filter(|it| Properties::of_will(it).is_ok())?.into();
     Some(Box::new(Will {
@@ -186,7 +210,7 @@ fn will(rest: &mut &[u8]) -> Option<Box<Will>> {
         properties,
         payload: bytes(rest)?.into(),
         saved: None,
-        owner: None,
+        owner: WillOwner { key: key.clone(), address: None, has_password: false },
     }))
 }
 

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use ottla_engine::{CreateError, Refused, RefusedFor};
+use ottla_engine::{CreateError, Refused, RefusedFor, rules::Mechanism};
 
 use crate::{
-    hub::{Will, split_key},
+    hub::{Will, WillOwner, split_key},
     permissions::Identity,
     record::Origin,
     server::{Server, create_topic},
@@ -55,10 +55,11 @@ impl Server {
     }
 
     fn may_publish_will(&self, will: &Will) -> bool {
-        will.owner.as_ref().is_none_or(|(key, peer)| {
-            let (user, client_id) = split_key(key);
-            self.may_publish(&Identity::new(user, client_id, *peer), &will.topic)
-        })
+        let WillOwner { key, address, has_password } = &will.owner;
+        let (user, client_id) = split_key(key);
+        let exists = || Mechanism::ALL.into_iter().any(|it| self.broker().security().has_password(user, it));
+        (!has_password || exists())
+            && self.may_publish(&Identity::new(user, client_id, *address), &will.topic)
     }
 
     /// The same as [`publish_wills`](Self::publish_wills), but first creates their topics again if those were deleted. It fails only if the storage does.

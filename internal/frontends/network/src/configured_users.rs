@@ -4,7 +4,7 @@ use std::{collections::HashMap, fmt};
 
 use ottla_engine::{
     Broker,
-    rules::{Credential, ITERATIONS_DEFAULT, Mechanism},
+    rules::{Credential, Mechanism},
 };
 
 #[derive(Clone)]
@@ -47,9 +47,10 @@ impl ConfiguredUsers {
         let entries = users.iter().rev().map(|user| {
             let mut credential = |mechanism: Mechanism| {
                 let hash = || {
-                    // Anybody can request a salt. That of an unknown name does not reveal that the user exists.
-                    let salt = broker.security().credential(&user.name, mechanism).salt;
-                    Credential::new(mechanism, &user.password, salt, ITERATIONS_DEFAULT)
+                    // Anybody can request these. Those of an unknown name do not reveal that the user exists.
+                    let Credential { salt, iterations, .. } =
+                        broker.security().credential(&user.name, mechanism);
+                    Credential::new(mechanism, &user.password, salt, iterations)
                 };
                 hashed.entry((&user.name, &user.password, mechanism)).or_insert_with(hash).clone()
             };

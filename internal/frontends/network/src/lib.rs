@@ -9,8 +9,9 @@
 //! | `gate` | listeners that refuse connections for a while |
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
+//! | `socket_memory` | limits the kernel's buffers of a socket |
 //! | `spool` | keeps frames that arrive slowly in a file instead |
-//! | `probation`, `passwords` | limit what clients cost before they have authenticated |
+//! | `probation`, `passwords`, `turns` | limit what clients cost before they have authenticated |
 //! | `configured_users` | the users of one listener that the broker does not store |
 //! | `tokens` | the check of signed tokens |
 //! | `when_woken` | waits cheaply for rare events |
@@ -29,6 +30,7 @@ mod passwords;
 mod probation;
 mod read_size;
 pub mod runtime;
+mod socket_memory;
 mod sockets;
 mod spare_buffers;
 mod spool;
@@ -37,6 +39,7 @@ mod thread;
 mod threads;
 mod tls;
 mod tokens;
+mod turns;
 mod when_woken;
 
 pub use accept::{Accepted, Incoming, Listener};
@@ -47,9 +50,10 @@ pub use frame_memory::{
     Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
 };
 pub use gate::Gate;
-pub use passwords::{Attempt, Login, PasswordHash, Passwords};
+pub use passwords::{Attempt, PasswordHash, Passwords};
 pub use probation::{HANDSHAKE_TIME_MAX, Probation, Probations};
 pub use read_size::ReadSize;
+pub use socket_memory::SocketMemory;
 pub use sockets::next_connection;
 pub use spool::{SPOOL_AFTER, SPOOL_PIECE_BYTES, Spool, Spooled, Unspooled};
 pub use stream::{Reader, Stream, Writer};
@@ -57,4 +61,5 @@ pub use thread::NetworkThread;
 pub use threads::{Network, NetworkConfig, Server, Threads};
 pub use tls::{HandshakeError, Tls};
 pub use tokens::{TokenCheck, TokenUser};
+pub use turns::Login;
 pub use when_woken::when_woken;

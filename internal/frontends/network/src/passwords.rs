@@ -1,15 +1,16 @@
-//! Checks passwords in clear text, and limits how fast clients can guess passwords and tokens.
+//! Checks passwords in clear text, and follows each attempt to log in.
 //!
-//! A broker has one [`Passwords`], so the guesses through all protocols count together. Each attempt to log in needs one of the turns
-//! of its address. Unless it succeeds, it keeps that turn for the delay after a failure. So neither more connections nor leaving early
-//! speeds up guessing.
+//! A broker has one [`Passwords`], so the guesses through all protocols share their [turns](crate::turns).
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     fmt,
     hash::{BuildHasher, RandomState},
-    net::{IpAddr, SocketAddr},
-    sync::{Arc, OnceLock, Weak},
+    net::SocketAddr,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -17,31 +18,21 @@ use ottla_engine::{
     AUDIT, Broker,
     rules::{Credential, Mechanism},
 };
-use ottla_lean::{
-    boxed,
-    task::{spawn_blocking, spawn_on},
-};
+use ottla_lean::{boxed, task::spawn_blocking};
 use ottla_storage::conditions::Case;
 use parking_lot::Mutex;
-use tokio::{
-    runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::sleep,
-};
+use tokio::{sync::Semaphore, time::sleep};
 
 use crate::{
     causes::FAILED_LOGINS,
     configured_users::{ConfiguredUser, ConfiguredUsers, is_stored},
-    probation::site,
+    turns::{Login, Turn, Turns},
 };
 
 /// How many passwords are checked at once. Each check takes a few milliseconds of a core, and any client can cause one.
 const CHECKS_AT_ONCE: usize = 1;
-/// How many attempts of one address run at once.
-const TURNS: usize = 8;
-/// How many of those turns [`Login::Request`] may take.
-const TURNS_OF_REQUESTS: usize = 1;
-/// How many correct passwords are remembered. Thousands of devices may reconnect at once, and each HTTP request has a password.
+/// How many correct passwords are remembered, and how many wrong ones. Thousands of devices may reconnect at once, and each HTTP
+/// request has a password.
 const REMEMBERED_MAX: usize = 50_000;
 
 /// The password checks of one broker.
@@ -49,9 +40,9 @@ pub struct Passwords {
     broker: Arc<Broker>,
     configured: OnceLock<ConfiguredUsers>,
     checks: Arc<Semaphore>,
-    turns: Mutex<HashMap<(IpAddr, Login), Weak<Semaphore>>>,
-    /// The hashes of correct passwords.
-    remembered: Mutex<HashSet<PasswordHash>>,
+    turns: Turns,
+    correct: Mutex<HashSet<PasswordHash>>,
+    wrong: Mutex<HashSet<PasswordHash>>,
     hasher: RandomState,
 }
 
@@ -59,21 +50,16 @@ pub struct Passwords {
 #[derive(Clone, Copy, Eq, Hash, PartialEq)]
 pub struct PasswordHash([u64; 2]);
 
-/// The scope of a login.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Login {
-    /// A failure closes the connection.
-    Connection,
-    /// After a failure, the client can try again on the same connection.
-    Request,
-}
-
-/// An attempt to log in that has its turn. Dropping it before [`end`](Self::end) delays its address like a failure.
+/// An attempt to log in. Dropping it after a guess and before [`end`](Self::end) delays its address like a failure.
 pub struct Attempt<'a> {
     passwords: &'a Passwords,
     peer: SocketAddr,
+    login: Login,
+    client_id: &'a str,
     failure_delay: Duration,
-    turns: Vec<OwnedSemaphorePermit>,
+    turn: Mutex<Option<Turn>>,
+    /// Whether the password has failed before.
+    is_repeated: AtomicBool,
 }
 
 impl Passwords {
@@ -82,8 +68,9 @@ impl Passwords {
             broker,
             configured: OnceLock::new(),
             checks: Arc::new(Semaphore::new(CHECKS_AT_ONCE)),
-            turns: Mutex::default(),
-            remembered: Mutex::default(),
+            turns: Turns::default(),
+            correct: Mutex::default(),
+            wrong: Mutex::default(),
             hasher: RandomState::new(),
         })
     }
@@ -93,14 +80,10 @@ impl Passwords {
         self.configured.get_or_init(|| ConfiguredUsers::new(users, &self.broker));
     }
 
-    /// Waits until an address may make another attempt.
-    pub async fn attempt(&self, peer: SocketAddr, login: Login, failure_delay: Duration) -> Attempt<'_> {
-        let mut turns = Vec::new();
-        if login == Login::Request {
-            turns.extend(self.turns_of(peer, login, TURNS_OF_REQUESTS).acquire_owned().await);
-        }
-        turns.extend(self.turns_of(peer, Login::Connection, TURNS).acquire_owned().await);
-        Attempt { passwords: self, peer, failure_delay, turns }
+    /// Begins an attempt.
+    pub fn attempt(&self, peer: SocketAddr, login: Login, failure_delay: Duration) -> Attempt<'_> {
+        let (turn, is_repeated) = Default::default();
+        Attempt { passwords: self, peer, login, client_id: "", failure_delay, turn, is_repeated }
     }
 
     pub fn hash(&self, user: &str, password: &[u8]) -> PasswordHash {
@@ -110,36 +93,43 @@ impl Passwords {
     fn hash_with(&self, user: &str, password: &[u8], credential: &Credential) -> PasswordHash {
         PasswordHash([0, 1].map(|half| self.hasher.hash_one((half, user, password, &credential.stored_key))))
     }
-
-    fn turns_of(&self, peer: SocketAddr, login: Login, count: usize) -> Arc<Semaphore> {
-        let mut all = self.turns.lock();
-        // Before the table grows, it forgets the addresses without attempts.
-        if all.len() == all.capacity() {
-            all.retain(|_, turns| turns.strong_count() > 0);
-            let kept = all.len();
-            all.reserve(kept);
-        }
-        let entry = all.entry((site(peer.ip()), login)).or_default();
-        let turns = entry.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(count)));
-        *entry = Arc::downgrade(&turns);
-        turns
-    }
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
+    /// Tells this client from the others of its user and address.
+    #[must_use]
+    pub fn of_client(mut self, client_id: &'a str) -> Self {
+        self.client_id = client_id;
+        self
+    }
+
+    /// Whether a turn can take long, because of earlier failures.
+    pub fn is_slowed(&self, user: &str) -> bool {
+        self.passwords.turns.is_slowed(self.peer.ip(), user)
+    }
+
+    /// Waits until the client may make a guess for this user. The checks of passwords in clear text call it themselves.
+    #[boxed]
+    pub async fn take_turn(&self, user: &str) {
+        let turn = self.passwords.turns.take(self.peer.ip(), self.login, Some((user, self.client_id))).await;
+        *self.turn.lock() = Some(turn);
+    }
+
     /// Whether a stored user has this password.
     #[boxed]
     pub async fn check(&self, user: &str, password: &[u8]) -> bool {
-        self.matches(user, password, self.passwords.broker.security().password_credential(user)).await
+        self.matches(user, password, None).await
     }
 
     /// Like [`check`](Self::check), but the users that are configured for this Kafka listener count too.
     #[boxed]
     pub async fn check_at(&self, listener: &str, user: &str, password: &[u8]) -> bool {
-        match self.configured_for(user).and_then(|users| users.plain(listener, user)) {
-            Some(credential) => self.matches(user, password, credential).await,
-            None => self.check(user, password).await,
-        }
+        self.matches(user, password, Some(listener)).await
+    }
+
+    fn plain_credential(&self, listener: Option<&str>, user: &str) -> Credential {
+        let configured = listener.and_then(|listener| self.configured_for(user)?.plain(listener, user));
+        configured.unwrap_or_else(|| self.passwords.broker.security().password_credential(user))
     }
 
     /// A user's credential for SCRAM at a Kafka listener.
@@ -153,35 +143,47 @@ impl Attempt<'_> {
         self.passwords.configured.get().filter(|_| !is_stored(&self.passwords.broker, user))
     }
 
-    /// Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
-    async fn matches(&self, user: &str, password: &[u8], credential: Credential) -> bool {
-        let Passwords { checks, remembered, .. } = self.passwords;
+    /// Correct passwords need a turn even if they are remembered. Otherwise a quick answer would confirm a guess.
+    /// A wrong one is no guess the second time, so devices with an outdated password delay nobody.
+    async fn matches(&self, user: &str, password: &[u8], listener: Option<&str>) -> bool {
+        let Passwords { checks, correct, wrong, .. } = self.passwords;
+        let hash = self.passwords.hash_with(user, password, &self.plain_credential(listener, user));
+        if wrong.lock().contains(&hash) {
+            self.is_repeated.store(true, Ordering::Relaxed);
+            return false;
+        }
+        self.take_turn(user).await;
+        // The password may have changed during the wait.
+        let credential = self.plain_credential(listener, user);
         let hash = self.passwords.hash_with(user, password, &credential);
-        if remembered.lock().contains(&hash) {
+        if correct.lock().contains(&hash) {
             return true;
         }
-        let Ok(password) = String::from_utf8(password.into()) else { return false };
-        let permit = checks.clone().acquire_owned().await;
+        let (password, permit) = (String::from_utf8(password.into()), checks.clone().acquire_owned().await);
         let check = move || {
             // The check keeps its permit even if the connection closes.
             let _permit = permit;
-            credential.has_password(&password)
+            password.is_ok_and(|password| credential.has_password(&password))
         };
-        let is_correct = spawn_blocking(check).await.unwrap_or(false);
-        if is_correct {
-            let mut remembered = remembered.lock();
-            if remembered.len() >= REMEMBERED_MAX {
-                remembered.clear();
-            }
-            remembered.insert(hash);
+        let Ok(is_correct) = spawn_blocking(check).await else { return false };
+        let mut remembered = if is_correct { correct.lock() } else { wrong.lock() };
+        if remembered.len() >= REMEMBERED_MAX {
+            remembered.clear();
         }
+        remembered.insert(hash);
         is_correct
     }
 
     /// Frees the turn after a success. Records a failure, and returns after its delay.
     pub async fn end(mut self, has_succeeded: bool) {
+        let turns = &self.passwords.turns;
         if has_succeeded {
-            return self.turns.clear();
+            return self.turn.get_mut().take().into_iter().for_each(|turn| turns.succeed(turn));
+        }
+        // Nobody can guess a token, so only a failure waits for a turn.
+        if self.turn.get_mut().is_none() && !*self.is_repeated.get_mut() {
+            let turn = turns.take(self.peer.ip(), self.login, None).await;
+            *self.turn.get_mut() = Some(turn);
         }
         // The log leaves out the claimed name: people type passwords there.
         tracing::info!(target: AUDIT, peer = %self.peer, "authentication failed");
@@ -196,15 +198,8 @@ impl Attempt<'_> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        // A thread that stops may drop its tasks outside their runtime.
-        if !self.turns.is_empty()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            let (turns, delay) = (std::mem::take(&mut self.turns), self.failure_delay);
-            spawn_on(&runtime, async move {
-                sleep(delay).await;
-                drop(turns);
-            });
+        if let Some(turn) = self.turn.get_mut().take() {
+            self.passwords.turns.fail(turn, self.failure_delay);
         }
     }
 }

@@ -133,8 +133,13 @@ impl Probation {
     pub fn pass(&self) {
         if !self.has_passed.swap(true, Ordering::Relaxed) {
             self.ledger.lock().remove(self.id);
-            *self.slots.lock() = [None, None];
+            self.free_slots();
         }
+    }
+
+    /// Lets a waiting connection begin. This one's memory still counts, so the caller must watch for [`failure`](Self::failure).
+    pub fn free_slots(&self) {
+        *self.slots.lock() = [None, None];
     }
 
     /// Whether the client has authenticated.

@@ -9,9 +9,10 @@ use std::{
 
 use ottla_client::{
     Admin,
-    admin::{ScramMechanism, UserChange},
+    admin::{Acl, AclOperation, AclResourceType, ConfigResource, ScramMechanism, UserChange},
 };
 use ottla_lean::LeanSort;
+use ottla_security::{CLUSTER, Flaw};
 use serde_json::json;
 
 use crate::{
@@ -59,7 +60,14 @@ pub enum Command {
         /// The name of the user
         name: String,
     },
-    /// Remove a user. Ottla closes the user's connections. The user's permissions stay
+    /// Deny a user everything, whether it has a password, a certificate or a token, and close its connections. Only for Ottla
+    Lock {
+        /// The name of the user, as permissions have it after `User:`
+        name: String,
+        #[command(flatten)]
+        consent: terminal::Consent,
+    },
+    /// Remove a user's passwords. Ottla closes the user's connections. Its permissions stay, so use `lock` if it has a certificate or a token
     Remove {
         /// The name of the user
         name: String,
@@ -104,6 +112,8 @@ pub enum Outcome {
     Changed(String),
     /// This user had so many connections.
     Disconnected(String, usize),
+    /// This user may do nothing.
+    Locked(String),
     /// This user is gone.
     Removed(String),
     /// The users with their mechanisms.
@@ -122,6 +132,7 @@ impl Outcome {
         let (done, name) = match self {
             Self::Added(name) => ("Added", name),
             Self::Changed(name) => ("Changed the password of", name),
+            Self::Locked(name) => ("Locked out", name),
             Self::Removed(name) => ("Removed", name),
             Self::Disconnected(name, count) => {
                 let table = Table::of(&["user", "connections"], [row![name, count]]);
@@ -180,15 +191,14 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
             Outcome::Listed(users.collect())
         }
         Command::Disconnect { name } => {
-            let (call, mut count) = (json!({ "disconnect_user": name }), 0);
-            for broker in operator::brokers(admin).await? {
-                let answer = context.check(operator::call::<Closed>(admin, broker, &call).await);
-                count += answer.map_or(0, |answer| answer.connections);
-            }
-            if context.exit() != Exit::Success {
-                return Ok(());
-            }
+            let Some(count) = disconnect(&name, admin, context).await? else { return Ok(()) };
             Outcome::Disconnected(name, count)
+        }
+        Command::Lock { name, consent } => {
+            let name = name.strip_prefix("User:").unwrap_or(&name);
+            deny_everything(name, consent, admin).await?;
+            let Some(_) = disconnect(name, admin, context).await? else { return Ok(()) };
+            Outcome::Locked(name.into())
         }
         Command::Remove { name, consent } => {
             let user = users.iter().find(|it| it.name == name).ok_or_else(|| {
@@ -204,6 +214,44 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
         }
     };
     terminal::print(&outcome.render(context.format))
+}
+
+/// Returns the number of closed connections, or `None` after it has reported the failure of a broker.
+async fn disconnect(name: &str, admin: &Admin, context: &Context) -> Result<Option<usize>> {
+    let (call, mut count) = (json!({ "disconnect_user": name }), 0);
+    for broker in operator::brokers(admin).await? {
+        let answer = context.check(operator::call::<Closed>(admin, broker, &call).await);
+        count += answer.map_or(0, |answer| answer.connections);
+    }
+    Ok((context.exit() == Exit::Success).then_some(count))
+}
+
+/// Adds a Deny for each kind of resource. Unlike the removal of ACLs, that also overrules those for all users.
+async fn deny_everything(name: &str, consent: terminal::Consent, admin: &Admin) -> Result {
+    use AclResourceType::{Cluster, Group, Topic, TransactionalId};
+    if name == "*" {
+        return Err(Failure::usage("in a permission, the name * stands for all users"));
+    }
+    let principal = format!("User:{name}");
+    if let Some(flaw) = Flaw::of_principal(&principal) {
+        return Err(Failure::usage(format!("no client has this name: {flaw}")));
+    }
+    for broker in operator::brokers(admin).await? {
+        let settings = admin.describe_configs([ConfigResource::Broker(broker)]).await?.remove(0).1?;
+        let value = |name| settings.get(name).and_then(|it| it.value.as_deref());
+        if value("super.users").unwrap_or_default().split(';').any(|it| it.trim() == principal) {
+            return Err(Failure::other(format!("{name} is a super user, so no permission applies to it"))
+                .hint("Remove it from super.users, and repeat the command."));
+        }
+        if value("allow.everyone.if.no.acl.found") != Some("false") {
+            let why = "with allow.everyone.if.no.acl.found, a Deny for all topics would lock out the other users too";
+            return Err(Failure::other(why).hint("Give them permissions, and turn that setting off."));
+        }
+    }
+    consent.ask(&format!("Deny {name} everything?"))?;
+    let acls = [(Topic, "*"), (Group, "*"), (TransactionalId, "*"), (Cluster, CLUSTER)]
+        .map(|(kind, resource)| Acl::deny(&principal, AclOperation::All, kind, resource));
+    Ok(admin.create_acls(acls).await?.into_iter().try_for_each(|(_, it)| it)?)
 }
 
 async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, context: &Context) -> Result {

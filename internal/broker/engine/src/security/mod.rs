@@ -18,7 +18,7 @@ use std::{
 };
 
 use ottla_lean::SortedMap;
-use ottla_security::{Acls, Credential, Mechanism, Policy, QuotaUsage, Quotas};
+use ottla_security::{Acls, Credential, Decoys, Mechanism, Policy, QuotaUsage, Quotas};
 use ottla_storage::{AccessMark, SecurityChange, SecurityRows, StateStoreError, UserRow};
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -59,6 +59,7 @@ pub struct Security {
     openness: RwLock<Openness>,
     /// For answers about users who do not exist.
     secret: Vec<u8>,
+    decoys: RwLock<Decoys>,
     quotas: ClientQuotas,
 }
 
@@ -97,6 +98,7 @@ impl Security {
             is_on: AtomicBool::new(settings.checks_permissions),
             openness: RwLock::new(Openness::Restricted),
             secret,
+            decoys: RwLock::default(),
             quotas: ClientQuotas::default(),
         };
         security.replace(storage.security().load_security().await?)?;
@@ -115,6 +117,7 @@ impl Security {
         self.quotas.replace(rows.quotas)?;
         let removed = self.users.read().keys().filter(|name| !users.contains_key(*name)).cloned().collect();
         *self.users.write() = users;
+        self.renew_decoys();
         *self.acls.write() = acls;
         Ok(removed)
     }

@@ -1,7 +1,7 @@
 //! Looks up and changes the passwords of users.
 
 use ottla_lean::{LeanSort, SortedSet};
-use ottla_security::{Credential, ITERATIONS_DEFAULT, Mechanism, text_salt};
+use ottla_security::{Credential, Decoys, ITERATIONS_DEFAULT, Mechanism, text_salt};
 use ottla_storage::{Random, SecurityChange, UserRow};
 
 use super::{Security, SecurityError, Users};
@@ -41,13 +41,23 @@ impl Security {
     /// A user's stored credential. An unknown user gets a decoy that looks like a real one.
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Credential {
         let found = self.stored_credential(user, mechanism);
-        found.unwrap_or_else(|| Credential::decoy(mechanism, user, &self.secret))
+        found.unwrap_or_else(|| self.decoy(user, Some(mechanism)))
     }
 
     /// The user's newest credential. The broker checks a password in clear text against it.
     pub fn password_credential(&self, user: &str) -> Credential {
         let found = self.users.read().get(user).and_then(|all| all.last().cloned());
-        found.unwrap_or_else(|| Credential::decoy(Mechanism::Sha512, user, &self.secret))
+        found.unwrap_or_else(|| self.decoy(user, None))
+    }
+
+    fn decoy(&self, user: &str, mechanism: Option<Mechanism>) -> Credential {
+        let own = self.users.read().get(user).cloned().unwrap_or_default();
+        self.decoys.read().credential(user, mechanism, &own, &self.secret)
+    }
+
+    pub(super) fn renew_decoys(&self) {
+        let decoys = Decoys::like(self.users.read().values().map(Vec::as_slice));
+        *self.decoys.write() = decoys;
     }
 
     /// Ends the connections of these users to this broker, in every protocol. Returns how many there were.
@@ -76,6 +86,9 @@ impl Security {
 
     /// Replaces the passwords of these users. Returns the users who are gone.
     pub(super) fn put_users(&self, changed: Users) -> Vec<String> {
+        if changed.is_empty() {
+            return Vec::new();
+        }
         let (mut users, mut removed) = (self.users.write(), Vec::new());
         for (name, all) in changed {
             if all.is_empty() {
@@ -84,6 +97,8 @@ impl Security {
                 users.insert(name, all);
             }
         }
+        drop(users);
+        self.renew_decoys();
         removed
     }
 

@@ -468,6 +468,9 @@ pub static BROKER: &[Setting] = &[
         .doc("The claim with the scopes of a token. They are checked, but give no permissions."),
     broker("sasl.oauthbearer.sub.claim.name", Kind::String, "sub")
         .doc("The claim with the name of the user."),
+    Setting::new("sasl.oauthbearer.user.prefix", Kind::String, None).doc(
+        "A text that the broker puts before the user name of each token, so that [no token names another user](../run/security.md#keep-user-names-apart).",
+    ),
     broker("socket.request.max.bytes", Kind::Int, "104857600").valid(Valid::AtLeast(1)).doc(
         "The maximum size of a request, in bytes. It is at most 100 MiB.",
     ),
@@ -658,16 +661,16 @@ pub static BROKER: &[Setting] = &[
         "The IP address and port of the console, the metrics and the health checks, or `off`. If the port is taken, \
          the broker says so and runs without them.",
     ),
-    broker("http.security", Kind::String, "tls").valid(Valid::OneOf(&["tls", "password", "none"])).doc(
-        "What HTTP clients on other machines need. `tls`: a user and TLS. `password`: a user. `none`: a user only if a \
-         listener asks for authentication.",
+    broker("http.security", Kind::String, "tls").valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
+        "What HTTP clients on other machines need. `tls`: a user and TLS. `password`: a user. `encrypted`: TLS. `none`: neither. \
+         They always need a user if a listener asks for authentication.",
     ),
     broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(BUDGET_BYTES_MIN as i64)).doc(
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
          broker. When it is used up, the broker stops reading from its connections. \
          With less than 512 MiB for the process, the default is [lower](../run/operating.md#memory).",
     ),
-    Setting::new("metrics.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "none"])).doc(
+    Setting::new("metrics.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
         "Replaces `http.security` for `/metrics`, which then also answers to [service names](../run/http.md#open-only-the-metrics-or-the-registry).",
     ),
     broker("mqtt.events.topic", Kind::String, "").doc(
@@ -681,8 +684,14 @@ pub static BROKER: &[Setting] = &[
         "The maximum size of a packet from an MQTT client. It is also limited to `memory.budget` divided by 32. A \
          topic's own `max.message.bytes` limits its messages too, and so does `message.max.bytes` if only that is given.",
     ),
+    Setting::new("mqtt.max.retained.messages", Kind::Long, None).valid(Valid::AtLeast(0)).doc(
+        "The most retained MQTT messages. At the limit, the broker stores and delivers a message for a further MQTT topic, but does not retain it.",
+    ),
     broker("mqtt.max.session.expiry.ms", Kind::Long, "604800000").valid(Valid::AtLeast(0)).doc(
         "The longest time for which an MQTT session outlives its connection. It counts in whole seconds.",
+    ),
+    Setting::new("mqtt.max.sessions", Kind::Long, None).valid(Valid::AtLeast(0)).doc(
+        "The number of MQTT sessions, with or without a connection, at which the broker refuses new persistent sessions.",
     ),
     broker("mqtt.topic", Kind::String, "mqtt").doc("The topic for the MQTT messages that match no route."),
     broker("mqtt.websocket.origins", Kind::String, "").doc(
@@ -693,7 +702,7 @@ pub static BROKER: &[Setting] = &[
         "Further IP addresses and ports for the [schema registry](../use/schemas.md), separated by commas, or `off`. The registry is always below \
          `/registry` on the port of `http.listen`. `--registry` sets this to `127.0.0.1:8081`. `auto` takes a free port if that one is in use.",
     ),
-    Setting::new("registry.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "none"])).doc(
+    Setting::new("registry.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
         "Replaces `http.security` on the ports of `registry.listen`, which then also answer to \
          [service names](../run/http.md#open-only-the-metrics-or-the-registry).",
     ),

@@ -196,7 +196,7 @@ async fn check_password(services: &Services, user: &str, password: &str, peer: &
     if peer.proven.get() == hash {
         return Ok(());
     }
-    let attempt = begin_attempt(services, peer).await;
+    let attempt = begin_attempt(services, peer);
     let is_correct = attempt.check(user, password.as_bytes()).await;
     peer.proven.set(hash.filter(|_| is_correct));
     if !is_correct {
@@ -220,7 +220,7 @@ async fn check_token(
     if !checks.iter().any(|it| it.has_keys()) {
         return Err(Error::unavailable("the broker has no keys of the identity provider; try again"));
     }
-    let attempt = begin_attempt(services, peer).await;
+    let attempt = begin_attempt(services, peer);
     let mut reasons = Vec::from_iter(checks.iter().filter_map(|it| it.refusal(token)));
     reasons.dedup();
     let why = format!("the token is refused: {}", reasons.join("; for another listener, "));
@@ -229,9 +229,9 @@ async fn check_token(
     check().ok_or(error)
 }
 
-async fn begin_attempt<'a>(services: &'a Services, peer: &Peer) -> Attempt<'a> {
+fn begin_attempt<'a>(services: &'a Services, peer: &Peer) -> Attempt<'a> {
     let delay = services.broker().settings().failed_authentication_delay;
-    services.passwords.attempt(address(peer), Login::Request, delay).await
+    services.passwords.attempt(address(peer), Login::Request, delay)
 }
 
 /// Records a failed login, and returns after its delay.

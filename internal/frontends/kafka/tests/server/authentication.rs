@@ -253,13 +253,13 @@ fn more_connections_do_not_speed_up_guessing() {
         MemoryStorage::new(MemoryOptions::default()),
         &Setup { security, ..Setup::default() },
     );
-    for (mechanism, guess) in
-        [("PLAIN", "\0alice\0guess"), ("OAUTHBEARER", "n,,\x01auth=Bearer guess\x01\x01")]
-    {
+    for (mechanism, guess) in [("PLAIN", "\0alice\0#"), ("OAUTHBEARER", "n,,\x01auth=Bearer #\x01\x01")] {
         let mut clients: Vec<_> = (0..40).map(|_| broker.client()).collect();
         clients.iter_mut().for_each(|client| assert_eq!(shake(client, 0, mechanism), ErrorCode::NONE));
         let begun = Instant::now();
-        clients.iter_mut().for_each(|client| client.send_frame(guess.as_bytes()));
+        for (number, client) in clients.iter_mut().enumerate() {
+            client.send_frame(guess.replace('#', &number.to_string()).as_bytes());
+        }
         clients.iter_mut().for_each(|client| drop(client.receive_frame()));
         assert!(begun.elapsed() >= 5 * failure_delay, "{mechanism}: eight at a time");
     }
@@ -269,26 +269,47 @@ fn more_connections_do_not_speed_up_guessing() {
 fn all_logins_of_a_site_share_its_turns_and_leaving_frees_none() {
     let broker = broker_with(None);
     let passwords = Passwords::new(broker.broker().clone());
-    let attempt = async |peer: &str, login| {
-        let attempt = passwords.attempt(peer.parse().unwrap(), login, Duration::from_secs(3600));
-        tokio::time::timeout(Duration::ZERO, attempt).await.ok()
+    let hour = Duration::from_secs(3600);
+    let attempt = |peer: &str, login| passwords.attempt(peer.parse().unwrap(), login, hour);
+    let gets_turn = async |peer, login, user: &str| {
+        tokio::time::timeout(Duration::ZERO, attempt(peer, login).take_turn(user)).await.is_ok()
     };
     let (peer, neighbour, stranger) = ("[2001:db8::1]:1", "[2001:db8:0:1::1]:1", "[2001:db8:1::1]:1");
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-        for login in [Login::Request, Login::Connection].repeat(10) {
-            let attempt = attempt(peer, login).await.expect("a success frees its turn");
-            assert!(attempt.check("alice", b"secret").await);
+        for (number, login) in [Login::Request, Login::Connection].repeat(10).into_iter().enumerate() {
+            let client_id = number.to_string();
+            let attempt = attempt(peer, login).of_client(&client_id);
+            assert!(attempt.check("alice", b"secret").await, "a success frees its turn");
             attempt.end(true).await;
         }
-        let abandoned = attempt(peer, Login::Request).await.unwrap();
-        assert!(!abandoned.check("bob", b"secret").await, "a password is remembered for its user only");
-        drop(abandoned);
-        assert!(attempt(neighbour, Login::Request).await.is_none());
-        for is_free in [true, true, true, true, true, true, true, false] {
-            assert_eq!(attempt(neighbour, Login::Connection).await.is_some(), is_free);
+        for _ in 0..20 {
+            let is_correct = attempt(peer, Login::Request).check("bob", b"secret").await;
+            assert!(
+                !is_correct,
+                "a password is remembered for its user only, and a repetition needs no turn"
+            );
         }
-        assert!(attempt(stranger, Login::Request).await.is_some());
+        assert!(!gets_turn(neighbour, Login::Request, "carol").await);
+        for number in 0..8 {
+            assert_eq!(gets_turn(neighbour, Login::Connection, &number.to_string()).await, number < 7);
+        }
+        assert!(gets_turn(stranger, Login::Request, "carol").await);
+        assert!(attempt(peer, Login::Connection).of_client("3").check("alice", b"secret").await);
     });
+}
+
+#[test]
+fn an_unknown_user_has_the_iterations_of_the_stored_ones() {
+    use ottla_engine::{
+        UserChange,
+        rules::{Credential, Mechanism},
+    };
+    let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &Setup::default());
+    let stored = Credential::from_salted(Mechanism::Sha256, b"salted", vec![200; 32], 8192);
+    let change = broker.broker().controller().alter_users(vec![("ann".into(), UserChange::Set(stored))]);
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(change).unwrap();
+    let decoy = broker.broker().security().credential("nobody", Mechanism::Sha256);
+    assert_eq!((decoy.iterations, decoy.salt.len()), (8192, 32));
 }
 
 #[test]

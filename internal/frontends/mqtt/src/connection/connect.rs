@@ -4,7 +4,7 @@ use std::{collections::VecDeque, future::poll_fn, rc::Rc, sync::Arc, time::Durat
 
 use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
-    Refused, RefusedFor,
+    Refused, RefusedFor, headroom,
     metrics::{ClientNames, Listed},
     rules::ANONYMOUS,
 };
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     commit::Commit,
-    hub::{Arrival, Ending, Link, Will},
+    hub::{Arrival, Ending, Link, Will, WillOwner},
     memory::Use,
     permissions::Identity,
     server::{ListenerSecurity, Server},
@@ -85,8 +85,9 @@ async fn handshake(
     let admitted = async {
         let mut connect = Connect::decode(packet)?;
         *client_id = ClientNames::cut(connect.client_id);
-        let user = authenticate(server, &connect, certified, foreign_origin, &listed, &security).await?;
-        let named = Identity::new(&user, connect.client_id, peer);
+        let user =
+            authenticate(server, &connect, certified, foreign_origin, &listed, &security, &probation).await?;
+        let named = Identity::new(&user, connect.client_id, Some(peer.ip()));
         validate_will(server, &mut connect, &named, &listed).await?;
         server.hurry_predecessor(&named).await;
         if let Err(error) = server.fetch_session(&named.key).await {
@@ -128,13 +129,16 @@ async fn read_connect(
     probation: &Arc<Probation>,
 ) -> Result<Opened, Ending> {
     let refused = |why: String| Ending::Refused(Reason::PROTOCOL_ERROR, why.into());
+    let headroom = headroom(server.broker().env());
     let (stream, certified) = match tls {
-        None => (Stream::plain(socket), None),
-        Some(tls) => Box::pin(tls.accept(socket, probation.clone())).await.map_err(|error| match error {
-            HandshakeError::Io(_) => Ending::Left,
-            HandshakeError::NoTls => refused("this port needs TLS".into()),
-            HandshakeError::Refused(why) => refused(format!("the TLS handshake failed: {why}")),
-        })?,
+        None => (Stream::plain(socket, headroom), None),
+        Some(tls) => {
+            Box::pin(tls.accept(socket, probation.clone(), headroom)).await.map_err(|error| match error {
+                HandshakeError::Io(_) => Ending::Left,
+                HandshakeError::NoTls => refused("this port needs TLS".into()),
+                HandshakeError::Refused(why) => refused(format!("the TLS handshake failed: {why}")),
+            })?
+        }
     };
     let (mut input, mut output) = (Input::new(stream.reader), Output::new(stream.writer, &server.memory));
     let (mut foreign_origin, mut may_upgrade) = (None, true);
@@ -196,6 +200,7 @@ async fn authenticate(
     foreign_origin: Option<String>,
     listed: &Listed,
     listener: &ListenerSecurity,
+    probation: &Probation,
 ) -> Result<String, Ending> {
     let refused = |reason, why: &'static str| Err(Ending::Refused(reason, why.into()));
     if connect.properties.authentication_method.is_some() {
@@ -207,14 +212,11 @@ async fn authenticate(
     let claimed = connect.user.filter(|user| is_checked && !user.is_empty());
     claimed.into_iter().for_each(|user| listed.claim(user));
     match claimed {
-        Some(user)
-            if server
-                .check_password(user, connect.password.unwrap_or_default(), listed.peer, listener)
-                .await =>
-        {
-            Ok(user.into())
-        }
-        Some(_) => refused(Reason::BAD_USER_NAME_OR_PASSWORD, "the user or the password is wrong"),
+        Some(user) => match server.check_password(user, connect, listed.peer, listener, probation).await {
+            Ok(true) => Ok(user.into()),
+            Ok(false) => refused(Reason::BAD_USER_NAME_OR_PASSWORD, "the user or the password is wrong"),
+            Err(why) => refused(Reason::SERVER_BUSY, why),
+        },
         None if listener.requires_password => {
             refused(Reason::NOT_AUTHORIZED, "this port needs a user and a password")
         }
@@ -284,7 +286,8 @@ fn admit(
     let assigned =
         client_id.is_empty().then(|| format!("ottla-{:016x}", server.broker().random().next_u64()));
     let client_id = assigned.as_deref().unwrap_or(client_id);
-    let identity = Identity::new(user, client_id, listed.peer);
+    let identity = Identity::new(user, client_id, Some(listed.peer.ip()));
+    let has_password = listed.names.lock().claimed_user.is_some();
     let will = connect.will.map(|will| {
         let ottla_mqtt_protocol::Publish { topic, qos, retain, payload, .. } = will.message;
         check_name(topic)?;
@@ -308,7 +311,7 @@ fn admit(
             properties,
             payload,
             saved: Some(server.hub.borrow().changes.next.clone()),
-            owner: Some((identity.key.clone(), listed.peer)),
+            owner: WillOwner { key: identity.key.clone(), address: Some(listed.peer.ip()), has_password },
         }))
     });
     let asked = match version {
@@ -333,6 +336,9 @@ fn admit(
         stored.is_some()
     };
     let expiry = if may_stay { asked.min(server.expiry_max()) } else { 0 };
+    if expiry > 0 {
+        server.check_new_session(&key).map_err(|why| Ending::Refused(Reason::QUOTA_EXCEEDED, why.into()))?;
+    }
     let told = [
         Some(Property::ReceiveMaximum(ANSWERS_MAX as u16)),
         Some(Property::TopicAliasMaximum(ALIASES_MAX)),
@@ -385,8 +391,9 @@ fn admit(
     };
     server.publish_wills();
 
-    let pause = saved.clone().filter(|_| expiry > 0).map(|saved| until_saved(saved, link.clone()));
-    encode::connack(output.after(saved), version, existed, Reason::SUCCESS, &told);
+    let session_saved = saved.clone().filter(|_| expiry > 0);
+    let pause = session_saved.clone().map(|saved| until_saved(saved.or_disk_full(), link.clone()));
+    encode::connack(output.after(saved.map(Commit::or_disk_full)), version, existed, Reason::SUCCESS, &told);
     Ok(Client {
         server: server.clone(),
         session,
@@ -404,6 +411,7 @@ fn admit(
         answers: VecDeque::new(),
         seen_failures: 0,
         aliases: Vec::new(),
+        session_saved,
         pause,
         has_paused: false,
         has_awaited_refused_topic: false,
@@ -416,7 +424,7 @@ fn admit(
 
 /// Holds back the packets that a client sends before CONNACK. Their records could become durable before the session does, and
 /// a replay recovers receipts only for sessions that are saved as connected.
-fn until_saved(saved: Commit, link: Rc<Link>) -> Pause {
+pub(super) fn until_saved(saved: Commit, link: Rc<Link>) -> Pause {
     Box::pin(async move {
         if !poll_fn(|context| saved.poll(context)).await {
             link.dismiss(Reason::SERVER_BUSY, "its session cannot be saved");

@@ -38,6 +38,7 @@ use tokio::{
 
 use self::{input::Input, output::Output, publish::Answer, throttle::Throttle};
 use crate::{
+    commit::Commit,
     hub::{Ending, Link, SessionId},
     memory::Charge,
     permissions::Identity,
@@ -98,6 +99,8 @@ struct Client {
     seen_failures: u32,
     /// The topic of each alias; empty if it has none.
     aliases: Vec<Box<str>>,
+    /// The save of its persistent session as connected. On a full disk, the client is served although that has failed.
+    session_saved: Option<Commit>,
     /// The next packet waits for this.
     pause: Option<Pause>,
     /// Whether the next packet has waited already.

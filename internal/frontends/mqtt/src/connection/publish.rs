@@ -17,7 +17,7 @@ use ottla_storage::conditions::{Case, CommandKind, Named};
 
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{ALIASES_MAX, Client, Flow, output::Output};
+use super::{ALIASES_MAX, Client, Flow, connect::until_saved, output::Output};
 use crate::{
     causes::{REFUSED_MESSAGES, STUCK_DEVICE},
     commit::Commit,
@@ -119,6 +119,14 @@ impl Server {
 impl Client {
     pub(super) fn publish(&mut self, received: &Publish<'_>, packet_len: usize) -> Result<Flow, Ending> {
         self.check_earlier_messages()?;
+        if received.qos == QoS::ExactlyOnce
+            && self.session_saved.as_ref().is_some_and(|saved| saved.outcome() == Some(false))
+        {
+            self.session_saved = self.server.hub.borrow_mut().save_soon(self.session);
+            if let Some(saved) = self.session_saved.clone() {
+                return Ok(Flow::Wait(until_saved(saved, self.link.clone())));
+            }
+        }
         let alias = self.follow_alias(received)?;
         let topic = alias.map_or(received.topic, |at| &self.aliases[at]);
         check_name(topic)?;

@@ -59,7 +59,11 @@ impl Client {
                 }
             }
         }
-        encode::suback(output.after(hub.save_if_persistent(self.session)), self.version, id, &reasons);
+        // Many clients repeat their subscriptions after each CONNECT, and must be able to read on a full disk.
+        let is_repeated = !hub.sessions[self.session].has_unsaved_subscription;
+        let saved =
+            hub.save_if_persistent(self.session).map(|it| if is_repeated { it.or_disk_full() } else { it });
+        encode::suback(output.after(saved), self.version, id, &reasons);
         Ok(Flow::Done)
     }
 
@@ -127,10 +131,14 @@ impl Client {
         subscription.options.no_local |= self.is_bridge && group.is_none();
         subscription.options.retain_as_published |= self.is_bridge;
         let Subscription { options, identifier, .. } = subscription;
+        let session = &hub.sessions[self.session];
+        let earlier = session.find(&text).ok().map(|at| &session.subscriptions[at]);
+        let is_repeated = earlier.is_some_and(|it| (it.options, it.identifier) == (options, identifier));
         let is_new = hub.subscribe(self.session, subscription).inspect_err(|_| {
             let why = format!("there is no memory for it; {RAISE_BUDGET}");
             self.server.broker().failures().refused_request("adding an MQTT subscription", &why);
         })?;
+        hub.sessions[self.session].has_unsaved_subscription |= !is_repeated;
         self.has_no_local |= options.no_local;
         self.has_identifiers |= identifier.is_some();
         let is_wanted = options.retain_handling == RetainHandling::Send

@@ -57,7 +57,7 @@ pub(crate) use self::{
     receipts::{Proof, Receipt, Receipts},
     refills::{Need, Refill},
     retained::{SavedScans, share_topic},
-    session::{Ending, History, Link, Pacing, Session, Subscription, Will, split_key},
+    session::{Ending, History, Link, Pacing, Session, Subscription, Will, WillOwner, split_key},
 };
 use self::{event::Event, parked::Parked, refills::Refills, retained::NewRetained};
 use crate::{
@@ -88,6 +88,8 @@ pub(crate) struct Hub {
     pub(crate) saved_at: HashMap<SessionId, Positions>,
     /// When absent sessions end, or their wills are due.
     deadlines: SortedSet<(TimestampMs, SessionId)>,
+    /// Whether the absences of the stored sessions leave out a downtime that may be a wrong clock.
+    pub(crate) doubts_downtime: bool,
     /// The wills that must be published now.
     pub(crate) due_wills: Vec<Will>,
     /// The connects and disconnects that must be published now. `None` if nobody wants them.
@@ -135,6 +137,7 @@ impl Hub {
             unsaved_routes: None,
             saved_at: HashMap::new(),
             deadlines: SortedSet::new(),
+            doubts_downtime: false,
             due_wills: Vec::new(),
             changes: Changes::default(),
             refills: Refills::default(),

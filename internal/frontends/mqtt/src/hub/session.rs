@@ -1,8 +1,7 @@
 //! A session, its subscriptions, and the link to its connection.
 
 use std::{
-    borrow::Cow, cell::Cell, collections::VecDeque, net::SocketAddr, ops::Range, rc::Rc, sync::Arc,
-    task::Waker,
+    borrow::Cow, cell::Cell, collections::VecDeque, net::IpAddr, ops::Range, rc::Rc, sync::Arc, task::Waker,
 };
 
 use ottla_engine::metrics::Connection;
@@ -52,6 +51,8 @@ pub(crate) struct Session {
     pub(crate) changed_parts: Vec<u32>,
     /// Whether the journal has its subscriptions in parts, or is writing them.
     pub(crate) has_stored_parts: bool,
+    /// Whether a subscription is new or has changed since the last durable save.
+    pub(crate) has_unsaved_subscription: bool,
     pub(crate) queue: Queue,
     /// The subscriptions that have not got all their retained messages yet.
     pub(super) scans: Option<Box<Scans>>,
@@ -90,8 +91,18 @@ pub(crate) struct Will {
     pub(crate) payload: Box<[u8]>,
     /// The commit for which its CONNACK waits. `None` if it comes from the journal.
     pub(crate) saved: Option<Commit>,
-    /// The key of its session and the client's address, to check the permission again. `None` if it comes from the journal.
-    pub(crate) owner: Option<(Arc<str>, SocketAddr)>,
+    pub(crate) owner: WillOwner,
+}
+
+/// The client of a will. Its permission is checked again when the will is due.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct WillOwner {
+    /// The key of its session.
+    pub(crate) key: Arc<str>,
+    /// `None` if a version before 0.6.0 has saved the will.
+    pub(crate) address: Option<IpAddr>,
+    /// Whether it has logged in with a password.
+    pub(crate) has_password: bool,
 }
 
 /// The hub's handle on a connection.
@@ -142,6 +153,7 @@ impl Session {
             next_number: 0,
             changed_parts: Vec::new(),
             has_stored_parts: false,
+            has_unsaved_subscription: false,
             scans: None,
             returned: Box::default(),
             parked_members: 0,

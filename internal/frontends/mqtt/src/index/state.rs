@@ -3,6 +3,7 @@
 //! A row gets a new id when it changes after the journal has read it. So the journal finds all changes by their ids. A
 //! removed key keeps a row without a value until the journal has saved that.
 
+use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use rusqlite::{OptionalExtension, Result, params};
 
@@ -25,6 +26,24 @@ impl Database {
         rows: impl IntoIterator<Item = (&'a String, &'a Option<Vec<u8>>)>,
     ) -> Result<()> {
         self.write_all(rows, |db, (key, value)| db.put(key, value.as_deref()))
+    }
+
+    /// Changes retained messages, but adds none beyond `most`. Returns one of the topics that it has left out.
+    pub(crate) fn put_retained(
+        &mut self,
+        rows: &SortedMap<String, Option<Vec<u8>>>,
+        most: usize,
+    ) -> Result<Option<String>> {
+        self.put_all(rows.iter().filter(|(_, value)| value.is_none()))?;
+        let mut left_out = None;
+        self.write_all(rows.iter().filter(|(_, value)| value.is_some()), |db, (key, value)| {
+            if db.retained >= most && db.get(key)?.is_none() {
+                left_out = key.strip_prefix(RETAINED);
+                return Ok(0);
+            }
+            db.put(key, value.as_deref())
+        })?;
+        Ok(left_out.map(str::to_owned))
     }
 
     pub(crate) fn retained(&self, topic: &str) -> Result<Option<Message>> {

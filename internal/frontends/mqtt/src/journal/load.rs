@@ -13,6 +13,7 @@ use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Log, ReadError, TimeJudge};
 
 use crate::{
+    downtime::{certain_absence, is_clock_doubted},
     format::{self, CHECKPOINT, Followed, IMPORTED, RETAINED, ROUTES, SESSION},
     hub::{SavedSession, Stage, deadline},
     index::{Database, ParkedSession, Row},
@@ -100,6 +101,7 @@ impl Server {
         let cache_bytes = self.memory.plan().index_cache;
         index.run(move |db| db.set_cache_bytes(8 * cache_bytes)).await?;
         let (now, time) = (self.hub.borrow().now(), broker.time().clone());
+        self.hub.borrow_mut().doubts_downtime = is_clock_doubted(&time);
         let mut loader =
             Loader { ends: ends.clone(), now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
         let (reader, mut offsets) = (broker.reader().for_own_state(), all_offsets(journal));
@@ -156,7 +158,7 @@ impl Loader {
         // The replay can change a group, and the receipts of a client.
         let is_needed = session.left_at.is_none() || session.receipts.has_pending();
         // A client that was connected has left with the crash, whose time is unknown.
-        let absence = session.left_at.map_or(0, |left_at| self.time.millis_since(left_at));
+        let absence = session.left_at.map_or(0, |left_at| certain_absence(&self.time, left_at));
         let left_at = *session.left_at.insert(TimestampMs(self.now.0 - absence));
         let due = deadline(&session).filter(|_| !is_needed).unwrap_or(BEFORE_REPLAY);
         Some(ParkedSession { left_at, due, ..ParkedSession::new(key, value) })

@@ -128,7 +128,7 @@ impl Server {
                 self.broker().failures().failed("saving MQTT sessions", &error);
                 batch.sessions.extend(urgent.into_iter().map(|id| (id, 0)));
                 self.hub.borrow_mut().save_again(batch, unfinished.take());
-                return commit.finish(false);
+                return commit.fail(self.broker().env().storage_metrics().is_disk_full);
             }
             self.hub.borrow_mut().note_saved(&batch);
             if batch.is_last {
@@ -293,6 +293,10 @@ impl Hub {
     }
 
     fn note_saved(&mut self, batch: &Batch) {
+        // An urgent session has changed again.
+        for (id, _) in batch.sessions.iter().filter(|(id, _)| !self.changes.urgent.contains(id)) {
+            self.sessions.get_mut(*id).into_iter().for_each(|it| it.has_unsaved_subscription = false);
+        }
         self.unsaved_routes.take_if(|_| batch.positions.is_some());
         for Followed { next, .. } in batch.positions.iter().flatten() {
             self.positions.entry(next.log).and_modify(|position| position.saved = Some(next.offset));

@@ -10,7 +10,7 @@ use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker, eventually};
 
 use crate::{
-    client::{Client, Hello, Message, property},
+    client::{Client, Got, Hello, Message, property, string},
     support::{block_on, config, connect, publish, records, settle, setup, start, subscriber},
 };
 
@@ -59,6 +59,43 @@ fn a_will_that_finds_the_disk_full_is_published_later() {
         !records(&broker, "mqtt").is_empty()
     }));
     assert_eq!(records(&broker, "mqtt")[0].value.as_deref(), Some("c"));
+}
+
+#[test]
+fn on_a_full_disk_a_client_resumes_its_session_and_reads() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory_with(dir.path(), &setup(&[]));
+    let set_full = |is_full| {
+        broker.storage().simulate_full_disk(is_full);
+        assert!(eventually(|| broker.storage().metrics().is_disk_full == is_full));
+    };
+    for id in ["reader", "other"] {
+        let mut client = Client::connect(broker.mqtt_address(), &Hello::persistent(id));
+        client.subscribe("a", 1);
+        client.disconnect();
+    }
+    publish(&broker, "a", "waiting");
+    settle(&broker);
+    set_full(true);
+    let (mut reader, has_session) = Client::resume(broker.mqtt_address(), &with_will("reader"));
+    assert!(has_session);
+    reader.expect(&["waiting"]);
+    reader.subscribe("a", 1);
+    Client::connect(broker.mqtt_address(), &Hello { will: with_will("w").will, ..Hello::new("w") })
+        .disconnect();
+
+    // A restart would forget a new subscription, so the broker does not confirm it, not even the second time.
+    for backlog in [&["waiting"][..], &[]] {
+        let mut other = Client::connect(broker.mqtt_address(), &Hello::persistent("other"));
+        other.expect(backlog);
+        other.send(0x82, &[vec![0, 1, 0], string("new"), vec![1]].concat());
+        assert_eq!(other.receive(), Got::Closed);
+    }
+    set_full(false);
+    reader.publish(&Message::new("b", "exactly once", 2));
+    let mut heir = subscriber(&broker, "", "gone", 1);
+    drop(reader);
+    heir.expect(&["reader"]);
 }
 
 #[test]

@@ -178,3 +178,19 @@ fn a_start_with_a_clock_far_ahead_ends_no_message_and_no_session() {
     subscriber(&broker, "s", "+", 1).expect(&["stays"]);
     assert!(Client::resume(broker.mqtt_address(), &Hello::persistent("away")).1);
 }
+
+#[test]
+fn at_their_limit_retained_messages_can_change_but_no_topic_is_added() {
+    let broker = start(&setup(&["mqtt.max.retained.messages=2"]));
+    let mut publisher = connect(&broker, "p");
+    for (topic, payload) in [("a", "1"), ("b", "2"), ("c", "3"), ("a", "4")] {
+        publisher.publish(&Message::retained(topic, payload, 1));
+    }
+    let mut reader = subscriber(&broker, "", "+", 1);
+    reader.expect(&["4", "2"]);
+    assert!(broker.measured("refused-requests").concat().contains("\"c\" has no retained message"));
+    publisher.publish(&Message::retained("b", "", 1));
+    publisher.publish(&Message::retained("aa", "5", 1));
+    reader.expect(&["", "5"]);
+    subscriber(&broker, "", "+", 1).expect(&["4", "5"]);
+}

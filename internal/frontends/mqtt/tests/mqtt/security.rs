@@ -1,6 +1,6 @@
 //! Passwords, TLS and permissions.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{
     UserChange,
@@ -10,10 +10,11 @@ use ottla_engine::{
 };
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_network::Tls;
+use ottla_storage::ManualClock;
 use ottla_testing_internal::{Authority, Setup, TestBroker};
 
 use crate::{
-    client::{Client, Got, Hello, Message},
+    client::{Client, Got, Hello, Message, property},
     support::{block_on, records, setup, start},
 };
 
@@ -123,6 +124,15 @@ fn a_client_that_may_write_nothing_gets_no_message_set_aside() {
     Client::connect(broker.mqtt_address(), &Hello { version: 0x84, ..hello("alice") })
         .publish(&Message::new("a", "", 1));
     assert!(broker.broker().topics().named("__mqtt_refused").is_none());
+}
+
+#[test]
+fn a_condition_reports_a_bridge_that_may_write_nothing() {
+    let broker = start_with_users();
+    let mut bridge = Client::connect(broker.mqtt_address(), &Hello { version: 0x84, ..hello("alice") });
+    bridge.publish(&Message::new("a", "", 1));
+    let cases = broker.measured("refused-permission");
+    assert!(matches!(&cases[..], [case] if case.contains("alice")), "{cases:?}");
 }
 
 #[test]
@@ -270,7 +280,7 @@ fn a_permission_with_an_invalid_filter_is_refused() {
 }
 
 #[test]
-fn removing_a_user_ends_its_connections_and_publishes_their_wills() {
+fn removing_a_user_ends_its_connections_and_drops_their_wills() {
     let broker = start_with_users();
     add(&broker, Permission::Allow, "alice", Operation::Write, "mqtt");
     let mut admin = Client::connect(broker.mqtt_address(), &hello("admin"));
@@ -290,7 +300,37 @@ fn removing_a_user_ends_its_connections_and_publishes_their_wills() {
     remove(Mechanism::Sha512);
     alice.send_message(&Message::new("gone", "too late", 1));
     assert_eq!(alice.receive(), Got::Disconnect(0x87));
-    admin.expect(&["alice"]);
+    admin.publish(&Message::new("gone", "end", 1));
+    admin.expect(&["end"]);
+}
+
+#[test]
+fn a_stored_will_needs_its_user_and_a_permission_for_its_address() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(1_800_000_000_000)));
+    let users = &[("admin", "secret"), ("kept", "secret"), ("denied", "secret"), ("removed", "secret")];
+    let start = |users| {
+        let setup = Setup { users, clock: clock.clone(), ..setup(SETTINGS) };
+        TestBroker::in_directory_with(dir.path(), &setup)
+    };
+    let broker = start(&users[..]);
+    let for_host =
+        |user| Acl { host: "127.0.0.1".into(), ..acl(Permission::Allow, user, Operation::Write, "mqtt") };
+    for (user, delay) in [("denied", 60), ("removed", 60), ("kept", 61)] {
+        block_on(broker.broker().controller().add_acls(vec![for_host(user)])).unwrap();
+        let will = Some(Message { properties: property(0x18, delay), ..Message::new("gone", user, 1) });
+        drop(Client::connect(broker.mqtt_address(), &Hello { will, ..hello(user) }));
+    }
+    drop(broker);
+    let broker = start(&[]);
+    let filter = AclFilter { principal: Some("User:denied".into()), ..AclFilter::default() };
+    block_on(broker.broker().controller().remove_acls(vec![filter])).unwrap();
+    let removal = Mechanism::ALL.map(|it| ("removed".to_owned(), UserChange::Remove(it)));
+    block_on(broker.broker().controller().alter_users(removal.into())).unwrap();
+    let mut admin = Client::connect(broker.mqtt_address(), &hello("admin"));
+    admin.subscribe("gone", 1);
+    clock.advance(Duration::from_secs(61));
+    admin.expect(&["kept"]);
+    assert_eq!(records(&broker, "mqtt").len(), 1);
 }
 
 #[test]

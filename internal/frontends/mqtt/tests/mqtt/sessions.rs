@@ -1,9 +1,10 @@
 //! How sessions begin, continue and end.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use ottla_simulator::simulate;
-use ottla_testing_internal::eventually;
+use ottla_storage::ManualClock;
+use ottla_testing_internal::{Setup, TestBroker, eventually};
 
 use crate::{
     client::{Client, Got, Hello, Message, PUBACK, PUBCOMP, PUBREC, PUBREL, property, string},
@@ -90,6 +91,49 @@ fn setting_the_clock_ends_no_session() {
     Client::connect(broker.mqtt_address(), &Hello::persistent("s")).disconnect();
     clock.set_wall_by(100 * 3_600_000);
     assert!(Client::resume(broker.mqtt_address(), &Hello::persistent("s")).1);
+}
+
+#[test]
+fn downtime_counts_only_after_an_hour_without_a_correction_of_the_clock() {
+    const DAY_MS: i64 = 86_400_000;
+    let hello = |id, hours: u32| Hello { properties: property(0x11, hours * 3600), ..Hello::persistent(id) };
+    for is_corrected in [true, false] {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(1_800_000_000_000)));
+        let start =
+            || TestBroker::in_directory_with(dir.path(), &Setup { clock: clock.clone(), ..setup(&[]) });
+        let broker = start();
+        let sessions = [hello("early", 5), hello("late", 5), hello("long", 50), hello("short", 1)];
+        sessions.iter().for_each(|hello| Client::connect(broker.mqtt_address(), hello).disconnect());
+        drop(broker);
+        clock.set_wall_by(2 * DAY_MS);
+        let broker = start();
+        let (_early, has_session) = Client::resume(broker.mqtt_address(), &sessions[0]);
+        assert!(has_session);
+        if is_corrected {
+            clock.set_wall_by(-2 * DAY_MS);
+            broker.broker().time().check();
+        }
+        clock.advance(Duration::from_secs(3700));
+        let left = if is_corrected { 3 } else { 2 };
+        assert!(eventually(|| broker.broker().metrics().mqtt.sessions.get() == left), "{is_corrected}");
+        assert_eq!(Client::resume(broker.mqtt_address(), &sessions[1]).1, is_corrected);
+        assert!(Client::resume(broker.mqtt_address(), &sessions[2]).1);
+    }
+}
+
+#[test]
+fn the_limit_of_sessions_refuses_only_new_persistent_ones() {
+    let broker = start(&setup(&["mqtt.max.sessions=2"]));
+    let address = broker.mqtt_address();
+    for id in ["a", "b"] {
+        Client::connect(address, &Hello::persistent(id)).disconnect();
+    }
+    assert_eq!(Client::dial(address, &Hello::persistent("c")).code(), 0x97);
+    assert!(broker.measured("refused-requests").concat().contains("mqtt.max.sessions"));
+    assert!(Client::resume(address, &Hello::persistent("a")).1);
+    connect(&broker, "b").disconnect();
+    Client::connect(address, &Hello::persistent("c")).ping();
+    connect(&broker, "transient").ping();
 }
 
 #[test]
