@@ -118,7 +118,7 @@ async fn routes(store: &dyn GroupStore) {
 }
 
 async fn commits(store: &dyn GroupStore) {
-    let (key, time) = (row("g", 1, 0).key.partition, TimestampMs(5));
+    let (key, time) = (row("g", 77, 0).key.partition, TimestampMs(5));
     let route = Route { source: "marked".into(), destination: Destination::Cancelled };
     let commit = |expected: Option<(i64, &str)>, offset| {
         let row = OffsetRow {
@@ -143,5 +143,8 @@ async fn commits(store: &dyn GroupStore) {
     }
     commit(Some((1, "m")), 2).await.unwrap();
     assert_eq!(store.read_offsets("marks", vec![key]).await.unwrap()[0].offset, Offset(2));
-    assert_eq!(store.routes().await.unwrap().iter().find(|it| it.route == route).unwrap().records, 2);
+    let added = Vec::from_iter(store.pending_records(&route, time, 100).await.unwrap().iter().map(|it| it.0));
+    assert_eq!(added.len(), 2);
+    store.change_queues(vec![QueueChange::Remove(route.to_row(), added)]).await.unwrap();
+    store.delete_offsets_of_topic(key.topic).await.unwrap();
 }
