@@ -14,11 +14,12 @@ use std::{
 
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ottla_budget::Headroom;
 use ottla_lean::task::{JoinHandle, spawn_local};
-use ottla_network::next_connection;
+use ottla_network::{SocketMemory, next_connection};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     task::yield_now,
     time::timeout,
 };
@@ -49,7 +50,7 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
 /// Serves a listener. A connection beyond the limit replaces an old one, so that idle clients cannot lock out a probe.
-/// The connections of workers have their own limit.
+/// The connections of workers have their own limit. There is no `headroom` while there is no broker.
 pub(crate) async fn accept(
     listener: TcpListener,
     port: Port,
@@ -57,6 +58,7 @@ pub(crate) async fn accept(
     tls: Option<CertificateSource>,
     answering: Answering,
     shortage: Shortage,
+    headroom: impl Fn() -> Option<Headroom>,
 ) {
     let mut open: Vec<(Rc<Peer>, JoinHandle<()>)> = Vec::new();
     loop {
@@ -77,7 +79,9 @@ pub(crate) async fn accept(
             let _ = task.await;
         }
         let peer = Rc::new(Peer::new(address, port));
-        let serving = serve(stream, peer.clone(), tls.clone(), answering.clone(), shortage.clone());
+        let memory = SocketMemory::new(&stream, &headroom().unwrap_or_default());
+        let socket = Socket::new(stream, memory, peer.clone(), shortage.clone());
+        let serving = serve(socket, peer.clone(), tls.clone(), answering.clone());
         open.push((
             peer.clone(),
             spawn_local(async move {
@@ -92,13 +96,12 @@ pub(crate) async fn accept(
 }
 
 async fn serve(
-    stream: TcpStream,
+    socket: Socket,
     peer: Rc<Peer>,
     tls: Option<CertificateSource>,
     answering: Answering,
-    shortage: Shortage,
 ) -> io::Result<()> {
-    let stream = timeout(IDLE, Box::pin(handshake(stream, &peer, tls, shortage))).await??;
+    let stream = timeout(IDLE, Box::pin(handshake(socket, &peer, tls))).await??;
     // One byte shows whether the client has left or has begun a request. Longer reads bypass this buffer.
     let mut stream = BufReader::with_capacity(1, stream);
     while let Some(poll) = Box::pin(serve_requests(&mut stream, &peer, &answering)).await? {
@@ -143,14 +146,12 @@ async fn serve_requests(
 }
 
 async fn handshake(
-    stream: TcpStream,
+    stream: Socket,
     peer: &Rc<Peer>,
     tls: Option<CertificateSource>,
-    shortage: Shortage,
 ) -> io::Result<Box<dyn Stream>> {
     let mut first = [0];
     stream.peek(&mut first).await?;
-    let stream = Socket::new(stream, peer.clone(), shortage);
     let Some(certificates) = tls.filter(|_| first == [TLS_HANDSHAKE]) else { return Ok(Box::new(stream)) };
     peer.has_tls.set(true);
     Ok(Box::new(TlsAcceptor::from(certificates()).accept(stream).await?))

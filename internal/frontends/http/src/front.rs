@@ -75,6 +75,7 @@ impl Front {
                 None,
                 answering,
                 Rc::new(|| false),
+                || None,
             ));
             let _ = tasks.block_on(&runtime, stopped);
         })?;

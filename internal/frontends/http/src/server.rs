@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::{Broker, groups::Groups};
+use ottla_engine::{Broker, groups::Groups, headroom};
 use ottla_lean::task::spawn_local;
 use ottla_network::{ConnectionLimits, Passwords};
 use ottla_storage::PeerService;
@@ -148,9 +148,19 @@ async fn run(
     });
     let shared = service.clone();
     let shortage: Shortage = Rc::new(move || shared.services.borrow().as_ref().is_ok_and(|it| it.is_short()));
+    let shared = service.clone();
+    let host = move || shared.services.borrow().as_ref().ok().map(|it| headroom(it.broker().env()).clone());
     let accept = move |port, listener| {
         let (most, tls) = (config.connections_max, config.tls.clone());
-        spawn_local(connection::accept(listener, port, most, tls, answering.clone(), shortage.clone()));
+        spawn_local(connection::accept(
+            listener,
+            port,
+            most,
+            tls,
+            answering.clone(),
+            shortage.clone(),
+            host.clone(),
+        ));
     };
     listeners.into_iter().for_each(|(port, listener)| accept(port, listener));
     let (mut idle, alerts) = (None, Rc::new(Alerts::new(config.alerts)));

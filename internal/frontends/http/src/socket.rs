@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_network::SocketMemory;
 use rustix::io::{Errno, writev};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -26,6 +27,7 @@ const STALL_CHECK: Duration = Duration::from_secs(1);
 /// The socket of a client.
 pub(crate) struct Socket {
     stream: TcpStream,
+    memory: SocketMemory,
     peer: Rc<Peer>,
     shortage: Shortage,
     /// While the system reports no space: since when no write has succeeded, and the next attempt.
@@ -33,8 +35,12 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    pub(crate) fn new(stream: TcpStream, peer: Rc<Peer>, shortage: Shortage) -> Self {
-        Self { stream, peer, shortage, stall: None }
+    pub(crate) fn new(stream: TcpStream, memory: SocketMemory, peer: Rc<Peer>, shortage: Shortage) -> Self {
+        Self { stream, memory, peer, shortage, stall: None }
+    }
+
+    pub(crate) async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.stream.peek(bytes).await
     }
 }
 
@@ -44,7 +50,10 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let (Self { stream, memory, .. }, before) = (&mut *self, buffer.filled().len());
+        ready!(Pin::new(&mut *stream).poll_read(context, buffer))?;
+        memory.note_read(stream, buffer.filled().len() - before);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -58,7 +67,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, peer, shortage, stall } = self.get_mut();
+        let Self { stream, peer, shortage, stall, .. } = self.get_mut();
         let mut written = Pin::new(&mut *stream).poll_write_vectored(context, slices);
         if written.is_ready() {
             *stall = None;
@@ -128,8 +137,13 @@ mod tests {
         let (stream, address) = listener.accept().await.unwrap();
         let is_short = Rc::new(Cell::new(false));
         let shared = is_short.clone();
-        let mut socket =
-            Socket::new(stream, Rc::new(Peer::new(address, Port::Main)), Rc::new(move || shared.get()));
+        let memory = SocketMemory::new(&stream, &ottla_budget::Headroom::default());
+        let mut socket = Socket::new(
+            stream,
+            memory,
+            Rc::new(Peer::new(address, Port::Main)),
+            Rc::new(move || shared.get()),
+        );
         assert_eq!(fill(&mut socket).await.as_secs(), STALL_MAX.as_secs());
 
         is_short.set(true);

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_budget::{Budget, Headroom, MemoryPlan, Reservation, SMALL_WORK_BYTES};
+use ottla_budget::{Budget, Headroom, MemoryPlan, Reservation};
 use ottla_engine::{Broker, MemoryFor};
 use ottla_network::{FrameMemory, Spool};
 
@@ -85,9 +85,8 @@ impl ResponseMemory {
     /// Waits for the memory of a response of this size. The caller must hold no memory for responses.
     pub(crate) async fn wait(broker: &Broker, memory: &Memory, bytes: usize) -> Self {
         let space = Self::reserve(broker, memory, bytes).await;
-        if bytes > SMALL_WORK_BYTES {
-            memory.headroom.delay(bytes).await;
-        }
+        // A response cannot be refused.
+        let _ = memory.headroom.admit_read(bytes).await;
         space
     }
 

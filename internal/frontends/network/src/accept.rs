@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::{Broker, headroom};
+use ottla_engine::Broker;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
@@ -15,7 +15,7 @@ use tokio::{
 use crate::{
     connection_limits::{ConnectionLimits, OpenConnection},
     gate::Gate,
-    sockets::{limit_unsent, next_connection},
+    sockets::next_connection,
     thread::Task,
     tls::Tls,
 };
@@ -129,12 +129,10 @@ impl<A: Send + Sync + 'static> Acceptor<A> {
 
     async fn accept(&self, listener: &TcpListener, tls: Option<&Arc<Tls>>, security: &Arc<A>) {
         let Self { broker, threads, limits, waiting } = self;
-        let host_bytes = headroom(broker.env()).measure().map_or(usize::MAX, |usage| usage.limit);
         let mut turn = 0;
         while let Ok(waiting) = waiting.clone().acquire_owned().await {
             let report = |error: &io::Error| broker.failures().failed("accepting a connection", error);
             let (socket, peer) = next_connection(listener, report).await;
-            limit_unsent(&socket, host_bytes);
             let Ok(socket) = socket.into_std().inspect_err(report) else { continue };
             let Some((socket, open)) = limits.admit(socket, peer).await else { continue };
             turn = (turn + 1) % threads.len();

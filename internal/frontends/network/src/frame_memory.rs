@@ -16,6 +16,7 @@ use std::{cell::Cell, future::pending, mem, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use ottla_budget::{Budget, MemoryPlan, Reservation};
+use tokio::sync::Mutex;
 
 use crate::{read_size::ReadSize, spare_buffers::SpareBuffers};
 
@@ -45,6 +46,8 @@ struct Pools {
     small: Budget,
     ordinary: Budget,
     large: Budget,
+    /// Control frames queue here first. So at most one of them waits for `large` ahead of records.
+    control_line: Mutex<()>,
     /// They take memory that is free in `large`.
     spares: SpareBuffers,
     plan: MemoryPlan,
@@ -169,7 +172,8 @@ impl FrameMemory {
         let [control, small, ordinary, large] =
             [plan.control_frames, plan.small_frames, plan.ordinary_frames, plan.large_frames]
                 .map(Budget::new);
-        Self(Arc::new(Pools { control, small, ordinary, large, spares: SpareBuffers::default(), plan }))
+        let (control_line, spares) = Default::default();
+        Self(Arc::new(Pools { control, small, ordinary, large, control_line, spares, plan }))
     }
 
     /// Whether any connection waits for memory. Each of them waits for the large pool too.
@@ -214,7 +218,7 @@ impl FrameMemory {
     /// Waits for a buffer of at least `len` bytes, which must not exceed the size of the largest batch. The caller may hold
     /// a buffer that reads ahead, but no other.
     pub async fn take(&self, len: usize, content: Content) -> FrameBuffer {
-        let Pools { control, small, ordinary, large, spares, plan } = &*self.0;
+        let Pools { control, small, ordinary, large, control_line, spares, plan } = &*self.0;
         let capacity = SpareBuffers::capacity_for(len).min(large.total()).max(len);
         let (work, first, second) = match content {
             Content::Control { work } if len + work <= plan.control_frame_max => (work, None, Some(control)),
@@ -232,7 +236,11 @@ impl FrameMemory {
                 biased;
                 held = reserved(first, |pool| pool.reserve_more(bytes)) => held,
                 held = reserved(second, |pool| pool.reserve(bytes)) => held,
-                held = reserved(Some(large), |pool| pool.reserve(bytes)) => held,
+                held = async {
+                    let is_control = matches!(content, Content::Control { .. });
+                    let _first = if is_control { Some(control_line.lock().await) } else { None };
+                    reserved(Some(large), |pool| pool.reserve(bytes)).await
+                } => held,
             },
         };
         let rest = spares.take(capacity, large.free()).unwrap_or_else(|| BytesMut::with_capacity(capacity));
@@ -308,6 +316,20 @@ mod tests {
         assert!(poll(pin!(memory.take(MIB, SLOW))).is_none(), "a later frame does not overtake it");
         assert!(poll(largest.as_mut()).is_some());
         assert!(!memory.is_short());
+    }
+
+    #[test]
+    fn large_records_wait_behind_only_one_of_many_wide_requests() {
+        let (memory, wide) = (smallest(), Content::Control { work: 4 * MIB });
+        let held = take_all(&memory, 200_000, wide);
+        let mut fetches = Vec::from_iter((0..100).map(|_| Box::pin(memory.take(200_000, wide))));
+        let mut records = pin!(memory.take(5 * MIB, RECORDS));
+        assert!(fetches.iter_mut().all(|it| poll(it.as_mut()).is_none()) && poll(records.as_mut()).is_none());
+        drop(held);
+        drop(poll(fetches[0].as_mut()).unwrap());
+        assert!(poll(fetches[1].as_mut()).is_none());
+        drop(poll(records).unwrap());
+        assert!(poll(fetches[1].as_mut()).is_some());
     }
 
     #[test]

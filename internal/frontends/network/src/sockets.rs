@@ -31,29 +31,6 @@ pub async fn next_connection(listener: &TcpListener, report: impl Fn(&io::Error)
     }
 }
 
-/// Limits the unsent bytes of a socket to a thousandth of the host's memory. By default, each slow client holds up to 4 MiB of
-/// buffers or of page cache, which the kernel cannot reclaim. Bytes in flight do not count, so distant clients stay fast.
-#[cfg(target_os = "linux")]
-pub(crate) fn limit_unsent(socket: &TcpStream, host_bytes: usize) {
-    use std::{
-        ffi::{c_int, c_void},
-        os::fd::AsRawFd,
-    };
-    const IPPROTO_TCP: c_int = 6;
-    const TCP_NOTSENT_LOWAT: c_int = 25;
-    // rustix lacks this option.
-    unsafe extern "C" {
-        fn setsockopt(socket: c_int, level: c_int, name: c_int, value: *const c_void, len: u32) -> c_int;
-    }
-    let Ok(bytes @ ..0x40_0000) = c_int::try_from(host_bytes >> 10) else { return };
-    let (value, len) = ((&raw const bytes).cast(), size_of_val(&bytes) as u32);
-    // SAFETY: the socket is open, and the option reads one C integer. After a failure, the socket keeps the default.
-    unsafe { setsockopt(socket.as_raw_fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, value, len) };
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn limit_unsent(_: &TcpStream, _: usize) {}
-
 fn set_options(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     // Keepalive detects clients that vanished without closing the connection, even while a response waits for them.

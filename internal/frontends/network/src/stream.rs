@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
+use ottla_budget::Headroom;
 use ottla_storage::FileRange;
 use rustix::buffer::spare_capacity;
 use tokio::{
@@ -22,7 +23,7 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
-use crate::probation::Probation;
+use crate::{probation::Probation, socket_memory::SocketMemory};
 
 /// How much is read from the socket at a time. By itself, rustls makes a system call for every 4 KiB.
 const READ_BYTES: usize = 64 << 10;
@@ -40,7 +41,7 @@ pub struct Stream {
 
 /// The half of a stream that reads.
 #[derive(Debug)]
-pub struct Reader(Half<OwnedReadHalf>);
+pub struct Reader(Half<(OwnedReadHalf, SocketMemory)>);
 
 /// The half of a stream that writes.
 #[derive(Debug)]
@@ -57,9 +58,10 @@ type Shared = Rc<RefCell<Box<TlsStream<TlsSocket>>>>;
 
 impl Stream {
     /// A stream without TLS.
-    pub fn plain(socket: TcpStream) -> Self {
+    pub fn plain(socket: TcpStream, headroom: &Headroom) -> Self {
+        let memory = SocketMemory::new(&socket, headroom);
         let (reader, writer) = socket.into_split();
-        Self { reader: Reader(Half::Plain(reader)), writer: Writer(Half::Plain(writer)) }
+        Self { reader: Reader(Half::Plain((reader, memory))), writer: Writer(Half::Plain(writer)) }
     }
 
     pub(crate) fn tls(mut stream: Box<TlsStream<TlsSocket>>) -> Self {
@@ -73,7 +75,7 @@ impl Reader {
     /// Waits until there is something to read, or the end.
     pub async fn readable(&mut self) -> io::Result<()> {
         match &self.0 {
-            Half::Plain(reader) => reader.readable().await,
+            Half::Plain((reader, _)) => reader.readable().await,
             Half::Tls(_) => poll_fn(|context| self.poll_readable(context)).await,
         }
     }
@@ -81,7 +83,7 @@ impl Reader {
     /// Polls [`readable`](Self::readable).
     pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.0 {
-            Half::Plain(reader) => reader.as_ref().poll_read_ready(context),
+            Half::Plain((reader, _)) => reader.as_ref().poll_read_ready(context),
             Half::Tls(stream) => poll_decrypted(stream, context, None).map_ok(|_| ()),
         }
     }
@@ -90,7 +92,7 @@ impl Reader {
     pub async fn has_closed(&self) -> bool {
         poll_fn(|context| {
             let polled = match &self.0 {
-                Half::Plain(reader) => pin!(reader.ready(Interest::READABLE)).poll(context),
+                Half::Plain((reader, _)) => pin!(reader.ready(Interest::READABLE)).poll(context),
                 Half::Tls(stream) => {
                     pin!(stream.borrow().get_ref().0.stream.ready(Interest::READABLE)).poll(context)
                 }
@@ -114,7 +116,11 @@ impl Reader {
     /// Reads into the free capacity of a buffer. Returns 0 at the end.
     pub fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match &mut self.0 {
-            Half::Plain(reader) => pin!(reader.read_buf(buffer)).poll(context),
+            Half::Plain((reader, memory)) => {
+                let read = ready!(pin!(reader.read_buf(buffer)).poll(context))?;
+                memory.note_read(reader.as_ref(), read);
+                Poll::Ready(Ok(read))
+            }
             Half::Tls(stream) => poll_decrypted(stream, context, Some(buffer)),
         }
     }
@@ -264,6 +270,7 @@ impl Writer {
 #[derive(Debug)]
 pub(crate) struct TlsSocket {
     pub(crate) stream: TcpStream,
+    pub(crate) memory: SocketMemory,
     pub(crate) probation: Arc<Probation>,
     /// Received bytes that rustls has not taken yet. An idle connection has no buffer.
     pub(crate) ahead: BytesMut,
@@ -275,12 +282,13 @@ impl AsyncRead for TlsSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, probation, ahead } = &mut *self;
+        let Self { stream, memory, probation, ahead } = &mut *self;
         if ahead.is_empty() {
             ready!(stream.poll_read_ready(context))?;
             let size = if probation.has_passed() { READ_BYTES } else { buffer.remaining() };
             let mut received = BytesMut::with_capacity(size);
             probation.charge(ready!(pin!(stream.read_buf(&mut received)).poll(context))?);
+            memory.note_read(stream, received.len());
             *ahead = received;
         }
         let len = ahead.len().min(buffer.remaining());
@@ -320,5 +328,58 @@ impl AsyncWrite for TlsSocket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::{io::Write, net, thread};
+
+    use ottla_budget::{Host, HostUsage};
+    use rustix::net::sockopt::socket_recv_buffer_size;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const CLIENTS: usize = 24;
+
+    struct Mib(usize);
+
+    impl Host for Mib {
+        fn usage(&self) -> Option<HostUsage> {
+            Some(HostUsage { limit: self.0 * MIB, ..HostUsage::default() })
+        }
+
+        fn report_shortage(&self, _: HostUsage) {}
+    }
+
+    /// Reads from quick clients, one after another. Returns the sizes of their receive buffers.
+    async fn buffers_on(host: Mib) -> Vec<usize> {
+        let (headroom, listener) = (Headroom::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        headroom.watch(Box::new(host));
+        headroom.measure();
+        let (mut open, mut buffer) = (Vec::new(), BytesMut::with_capacity(MIB));
+        for _ in 0..CLIENTS {
+            let mut client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let sending = thread::spawn(move || client.write_all(&vec![0; 8 * MIB]).unwrap());
+            let socket = listener.accept().await.unwrap().0;
+            let same = rustix::io::dup(&socket).unwrap();
+            let mut stream = Stream::plain(socket, &headroom);
+            while poll_fn(|context| stream.reader.poll_read(context, &mut buffer)).await.unwrap() > 0 {
+                buffer.clear();
+            }
+            sending.join().unwrap();
+            open.push((stream, same));
+        }
+        open.iter().map(|(_, socket)| socket_recv_buffer_size(socket).unwrap()).collect()
+    }
+
+    #[tokio::test]
+    async fn the_receive_buffers_of_quick_clients_grow_only_as_far_as_the_host_allows() {
+        let most = 2 * MIB + CLIENTS * (128 << 10);
+        let (small, large) = (buffers_on(Mib(32)).await, buffers_on(Mib(4096)).await);
+        assert!(small.iter().sum::<usize>() <= most, "{small:?}");
+        assert!(large.iter().sum::<usize>() > most, "{large:?}");
     }
 }

@@ -3,6 +3,7 @@
 use std::{fmt, io, sync::Arc};
 
 use bytes::BytesMut;
+use ottla_budget::Headroom;
 use ottla_engine::{
     metrics::ListenerCertificate,
     rules::{NameRules, distinguished_name},
@@ -15,6 +16,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::{
     probation::Probation,
+    socket_memory::SocketMemory,
     stream::{Stream, TlsSocket},
 };
 
@@ -57,10 +59,12 @@ impl Tls {
         &self,
         stream: TcpStream,
         probation: Arc<Probation>,
+        headroom: &Headroom,
     ) -> Result<(Stream, Option<String>), HandshakeError> {
         let acceptor = TlsAcceptor::from(self.config());
+        let memory = SocketMemory::new(&stream, headroom);
         let stream =
-            Box::new(acceptor.accept(TlsSocket { stream, probation, ahead: BytesMut::new() }).await?);
+            Box::new(acceptor.accept(TlsSocket { stream, memory, probation, ahead: BytesMut::new() }).await?);
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let Some(certificate) = certificates.first() else { return Ok((Stream::tls(stream), None)) };
         let subject = distinguished_name(certificate);

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `plan/` | [`MemoryPlan`] computes every size from `memory.budget`, and the most memory that the broker can take |
 //! | `pool.rs` | [`Budget`], a pool of bytes that tasks reserve and wait for |
-//! | `headroom/` | [`Headroom`] holds back new work before the host runs out of memory |
+//! | `headroom/` | [`Headroom`] holds back new work before the host runs out of memory, and divides the memory of sockets |
 //! | `holders.rs` | lets debug builds check that no holder of a pool waits for it |
 //! | `waits.rs` | notices long waits |
 //! | `workers/` | [`RecordWorkers`] decompress, compress and copy records within their own pools |
@@ -20,7 +20,7 @@ mod untaken;
 mod waits;
 mod workers;
 
-pub use headroom::{Headroom, Host, HostUsage, NoHeadroom, SMALL_WORK_BYTES};
+pub use headroom::{Headroom, Host, HostUsage, NoHeadroom, SMALL_WORK_BYTES, SocketShare};
 pub use holders::as_own_holder;
 pub use plan::{
     BUDGET_BYTES_MIN, BucketPlan, ClusterPlan, CompactionPlan, GatewayPlan, MemoryPlan, MqttPlan,

@@ -8,23 +8,32 @@ use super::MemoryLimit;
 
 /// Version 1 shows a missing limit as a number near 2^63, which depends on the size of a page.
 const UNLIMITED_FROM: u64 = 1 << 62;
+const V1_LIMITS: &[&str] = &["memory.limit_in_bytes"];
+/// The kernel's structures for a TCP socket, its file and its entry in epoll.
+const SOCKET_BYTES: usize = 4 << 10;
 const MEMINFO: &str = "/proc/meminfo";
 const ZFS_CACHE: &str = "/proc/spl/kstat/zfs/arcstats";
 
 /// Returns the text of a file, which is empty if the file cannot be read.
 type Read<'a> = &'a dyn Fn(&Path) -> String;
 
-/// A cgroup of this process, or a parent, that has a limit.
-pub(super) struct LimitedGroup {
+/// A cgroup of this process, or a parent.
+pub(super) struct Group {
     dir: PathBuf,
     /// The group of this process: `dir`, or one below it.
     own_dir: PathBuf,
     /// The first has the limit at which the kernel kills.
     limit_files: &'static [&'static str],
+    /// Whether it had a limit at the start.
+    was_limited: bool,
 }
 
-pub(super) fn limits(groups: &[LimitedGroup], read: Read<'_>) -> Vec<MemoryLimit> {
-    let cgroup = groups.iter().filter_map(|group| group.lowest_limit(read)).min();
+pub(super) fn limits(groups: &[Group], read: Read<'_>) -> Vec<MemoryLimit> {
+    let cgroup = groups
+        .iter()
+        .filter(|group| group.may_be_limited(read))
+        .filter_map(|group| group.lowest_limit(read))
+        .min();
     let mut limits = Vec::from_iter(cgroup.map(MemoryLimit::Cgroup));
     limits.extend(
         number_after("MemTotal:", &read(MEMINFO.as_ref())).map(|kib| MemoryLimit::Machine(kib << 10)),
@@ -32,25 +41,37 @@ pub(super) fn limits(groups: &[LimitedGroup], read: Read<'_>) -> Vec<MemoryLimit
     limits
 }
 
-pub(super) fn limited_groups(read: Read<'_>) -> Vec<LimitedGroup> {
+pub(super) fn groups(read: Read<'_>) -> Vec<Group> {
     let [groups, mounts] = ["/proc/self/cgroup", "/proc/self/mountinfo"].map(|path| read(path.as_ref()));
     let all = mounts.lines().filter_map(|mount| groups_in(mount, &groups)).flatten();
-    all.filter(|group| group.lowest_limit(read).is_some()).collect()
+    all.map(|group| Group { was_limited: group.lowest_limit(read).is_some(), ..group }).collect()
+}
+
+/// Version 1 counts the kernel's memory against the limit, but tells it only together with the caches.
+pub(super) fn hidden_socket_bytes(groups: &[Group], read: Read<'_>) -> usize {
+    let hides = groups.iter().any(|group| group.limit_files == V1_LIMITS && group.may_be_limited(read));
+    if hides { SOCKET_BYTES } else { 0 }
 }
 
 /// The usage of the group or the machine, whichever has the least room.
-pub(super) fn usage(groups: &[LimitedGroup], read: Read<'_>) -> Option<HostUsage> {
+pub(super) fn usage(groups: &[Group], read: Read<'_>) -> Option<HostUsage> {
     let meminfo = read(MEMINFO.as_ref());
     // The kernel kills no process while it can swap.
     let swap_free = number_after("SwapFree:", &meminfo).unwrap_or(0) << 10;
     let machine = machine_usage(&meminfo, swap_free + reclaimable_zfs_cache(read).unwrap_or(0));
-    let all = groups.iter().filter_map(|group| group.usage(swap_free, read)).chain(machine);
+    let limited = groups.iter().filter(|group| group.may_be_limited(read));
+    let all = limited.filter_map(|group| group.usage(swap_free, read)).chain(machine);
     all.min_by_key(|usage| (usage.room(), usage.limit.saturating_sub(usage.used)))
 }
 
-impl LimitedGroup {
+impl Group {
     fn stat(&self, read: Read<'_>) -> String {
         read(&self.dir.join("memory.stat"))
+    }
+
+    /// A group can get its first limit at any time. This avoids `memory.stat`, which is slow for a large group.
+    fn may_be_limited(&self, read: Read<'_>) -> bool {
+        self.was_limited || self.limit(&self.limit_files[..1], "", read).is_some()
     }
 
     fn lowest_limit(&self, read: Read<'_>) -> Option<u64> {
@@ -128,13 +149,13 @@ fn machine_usage(meminfo: &str, also_available: u64) -> Option<HostUsage> {
 }
 
 /// The group of this process and its parents, as far as a mount shows them. `mount` is a line of `mountinfo`.
-fn groups_in(mount: &str, groups: &str) -> Option<Vec<LimitedGroup>> {
+fn groups_in(mount: &str, groups: &str) -> Option<Vec<Group>> {
     let has = |list: &str, name| list.split(',').any(|it| it == name);
     let (paths, system) = mount.split_once(" - ")?;
     let (controller, limit_files): (_, &[_]) = match system.split_once(' ')? {
         // Above `memory.high`, the kernel slows a process down until it is useless.
         ("cgroup2", _) => ("", &["memory.max", "memory.high"]),
-        ("cgroup", options) if has(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
+        ("cgroup", options) if has(options, "memory") => ("memory", V1_LIMITS),
         _ => return None,
     };
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -149,7 +170,7 @@ fn groups_in(mount: &str, groups: &str) -> Option<Vec<LimitedGroup>> {
     }
     let point = Path::new(&point);
     let dirs = group.ancestors().map(|it| point.join(it));
-    Some(dirs.map(|dir| LimitedGroup { dir, own_dir: point.join(group), limit_files }).collect())
+    Some(dirs.map(|dir| Group { dir, own_dir: point.join(group), limit_files, was_limited: false }).collect())
 }
 
 fn number_in(file: &Path, read: Read<'_>) -> Option<u64> {

@@ -25,7 +25,7 @@ const PROGRAM_ADDRESSES: u64 = 128 << 20;
 const STATE_ADDRESSES: u64 = 64 << 20;
 
 /// The search reads a dozen files, so it runs only once. The limits of these groups are read anew each time.
-static GROUPS: LazyLock<Vec<linux::LimitedGroup>> = LazyLock::new(|| linux::limited_groups(&read));
+static GROUPS: LazyLock<Vec<linux::Group>> = LazyLock::new(|| linux::groups(&read));
 
 /// A limit for the memory of the process, in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -127,6 +127,10 @@ struct OwnHost {
 impl Host for OwnHost {
     fn usage(&self) -> Option<HostUsage> {
         linux::usage(&GROUPS, &read)
+    }
+
+    fn hidden_socket_bytes(&self) -> usize {
+        linux::hidden_socket_bytes(&GROUPS, &read)
     }
 
     fn report_shortage(&self, usage: HostUsage) {

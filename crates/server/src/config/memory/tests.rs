@@ -22,7 +22,7 @@ fn check(groups: &str, (root, system): (&str, &str), files: &[(&str, &str)], exp
             .map_or(String::new(), |it| format!("{}\n", it.1)),
     };
     assert_eq!(
-        linux::limits(&linux::limited_groups(&read), &read),
+        linux::limits(&linux::groups(&read), &read),
         Vec::from_iter(expected.map(Cgroup).into_iter().chain([Machine(3072)]))
     );
 }
@@ -54,7 +54,7 @@ fn version_1_also_has_the_limit_of_hidden_parents() {
 fn other_groups_and_missing_files_give_no_limit() {
     check("0::/../a", ("/", V2), &[("memory.max", "7")], None);
     check("0::/ab", ("/a", V2), &[("memory.max", "7")], None);
-    assert_eq!(linux::limits(&linux::limited_groups(&|_| String::new()), &|_| String::new()), []);
+    assert_eq!(linux::limits(&linux::groups(&|_| String::new()), &|_| String::new()), []);
 }
 
 #[test]
@@ -98,8 +98,27 @@ fn the_usage_omits_caches_and_is_that_of_the_fullest_limit() {
             "/c/a/memory.stat" => stat.into(),
             _ => String::new(),
         };
-        let usage = linux::usage(&linux::limited_groups(&read), &read);
+        let usage = linux::usage(&linux::groups(&read), &read);
         assert_eq!(usage, Some(HostUsage { limit, used, sockets, dirty }));
+    }
+}
+
+#[test]
+fn a_limit_from_after_the_start_counts_and_only_version_1_hides_sockets() {
+    for (system, unlimited, socket_bytes) in [(V1, "9223372036854771712", 4096), (V2, "max", 0)] {
+        let limit = std::cell::Cell::new(unlimited);
+        let read = |path: &Path| match path.to_str().unwrap() {
+            "/proc/self/cgroup" => "4:memory:/a/b\n0::/a/b".into(),
+            "/proc/self/mountinfo" => format!("2 1 0:9 / /c rw - {system}"),
+            "/c/a/memory.max" | "/c/a/memory.limit_in_bytes" => limit.get().into(),
+            _ => String::new(),
+        };
+        let groups = linux::groups(&read);
+        let found =
+            || (linux::usage(&groups, &read).map(|it| it.limit), linux::hidden_socket_bytes(&groups, &read));
+        assert_eq!(found(), (None, 0));
+        limit.set("1000");
+        assert_eq!(found(), (Some(1000), socket_bytes));
     }
 }
 
@@ -123,7 +142,7 @@ fn a_group_counts_its_usable_swap_and_ignores_memory_high() {
             "/c/a/memory.stat" => String::from(if system == V1 { v1 } else { "anon 3000" }),
             other => String::from(if other == file { text } else { "" }),
         };
-        let usage = linux::usage(&linux::limited_groups(&read), &read).unwrap();
+        let usage = linux::usage(&linux::groups(&read), &read).unwrap();
         assert_eq!((usage.limit, usage.used), (4000, used), "{file} is {text}");
     }
 }

@@ -241,8 +241,10 @@ impl<'a> Input<'a> {
     /// Waits until the host has the memory to fill `len` bytes of the reserved buffer. Only records are refused. An answer would
     /// need the request, so the connection closes, and the client sends them again. With `acks=0`, they are only delayed.
     async fn admit(&self, len: usize) -> Result<(), Ended> {
-        match self.limits.memory.headroom.admit(len).await {
-            Err(why) if self.awaits_acks && self.own.as_ref().is_some_and(|own| own.has_records) => {
+        let (headroom, has_records) =
+            (&self.limits.memory.headroom, self.own.as_ref().is_some_and(|own| own.has_records));
+        match if has_records { headroom.admit(len).await } else { headroom.admit_read(len).await } {
+            Err(why) if self.awaits_acks && has_records => {
                 Err(Ended::misbehaved("no memory on the host", why.to_string()))
             }
             _ => Ok(()),

@@ -114,11 +114,11 @@ pub(crate) async fn serve(
     let mut stopping = poll_fn(|_| if must_stop.get() { Poll::Ready(()) } else { Poll::Pending });
     let serving = async {
         let stream = match tls.zip(session.probation()) {
-            None => Stream::plain(socket),
+            None => Stream::plain(socket, &limits.memory.headroom),
             Some((tls, probation)) => {
                 // In a box, so that the state of the handshake does not enlarge the task of every connection.
                 let (stream, user) = tokio::select! {
-                    accepted = Box::pin(tls.accept(socket, probation.clone())) => accepted.map_err(Ended::in_handshake)?,
+                    accepted = Box::pin(tls.accept(socket, probation.clone(), &limits.memory.headroom)) => accepted.map_err(Ended::in_handshake)?,
                     () = &mut stopping => return Ok(()),
                 };
                 session.secured(user.as_deref());

@@ -8,9 +8,12 @@
 //! | half of the reserve | it starts in its turn, after a pause |
 //! | less | it waits for up to [`WAIT_MAX`]. Then it is refused, or starts if it cannot be refused |
 //!
+//! Reads and other work wait in two lines, which get their turns alternately. So consumers cannot starve producers.
+//!
 //! Invariant: every wait ends, whatever others hold. So a caller may hold memory of any pool. It should take
 //! that memory first, because a measurement is outdated after another wait.
 
+mod sockets;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +34,9 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+pub use self::sockets::SocketShare;
+use self::sockets::Sockets;
+
 /// A request or a response of up to this size needs no admission. So heartbeats, probes and deletions always work.
 pub const SMALL_WORK_BYTES: usize = 64 << 10;
 
@@ -42,6 +48,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Work above this size takes longer, so later turns count it for [`SETTLING_TIME`].
 const SLOW_WORK_BYTES: usize = 2 * MIB;
 const SETTLING_TIME: Duration = Duration::from_millis(500);
+/// A line leaves memory to the other for at most this long at a time, because the other's work may never fit.
+const YIELD_MAX: Duration = Duration::from_secs(2);
 /// This much other work may follow each turn. Otherwise only 100 small batches would pass in a second.
 const TURN_BYTES: usize = 256 << 10;
 /// The most work between two measurements.
@@ -65,6 +73,10 @@ pub struct HostUsage {
 pub trait Host: Send + Sync {
     /// The usage of the limit that has the least [room](HostUsage::room). This must not wait for a disk.
     fn usage(&self) -> Option<HostUsage>;
+    /// The kernel's memory for each socket that counts against the limit, but is missing from the usage.
+    fn hidden_socket_bytes(&self) -> usize {
+        0
+    }
     /// Reports that work is held back.
     fn report_shortage(&self, usage: HostUsage);
 }
@@ -89,8 +101,33 @@ struct Admission {
     is_short: AtomicBool,
     /// The sum of all [`Claim`]s.
     claimed: AtomicUsize,
-    /// The queue of waiting work.
+    sockets: Sockets,
+    /// For each [`Line`], the queue of waiting work. Only the first of each waits for the turn.
+    lines: [Mutex<()>; 2],
     turn: Mutex<Turns>,
+}
+
+#[derive(Clone, Copy)]
+enum Line {
+    Reads,
+    Others,
+}
+
+/// The work of one line that exceeds [`SLOW_WORK_BYTES`].
+#[derive(Clone, Copy, Default)]
+struct SlowWork {
+    started_at: Option<Instant>,
+    /// The time and the size of the last that did not fit.
+    waiting: Option<(Instant, usize)>,
+}
+
+impl SlowWork {
+    /// The memory that this line must leave to the other. Otherwise smaller work would take each byte that becomes free.
+    fn owed_to(self, other: Self) -> usize {
+        let was_last =
+            self.started_at.is_some_and(|at| Some(at) > other.started_at && at.elapsed() < YIELD_MAX);
+        other.waiting.filter(|(at, _)| was_last && at.elapsed() < SETTLING_TIME).map_or(0, |(_, bytes)| bytes)
+    }
 }
 
 #[derive(Default)]
@@ -98,6 +135,7 @@ struct Turns {
     trimmed_at: Option<Instant>,
     /// The start and the size of work that may not have taken its memory yet.
     settling: Vec<(Instant, usize)>,
+    slow: [SlowWork; 2],
 }
 
 /// Bytes that other large work must leave free until this is dropped.
@@ -146,7 +184,7 @@ impl Headroom {
 
     /// Measures now. Work does that by itself when it may have taken half of the room.
     pub fn measure(&self) -> Option<HostUsage> {
-        let usage = self.host().and_then(|host| host.usage());
+        let usage = self.host().and_then(|host| Some(self.0.sockets.complete(host.usage()?, &*host)));
         let room = usage.map_or(usize::MAX, |usage| self.room(usage));
         self.0.unmeasured.store((room / 2).clamp(TURN_BYTES, UNMEASURED_BYTES_MAX) as i64, Relaxed);
         self.0.is_short.store(room == 0, Relaxed);
@@ -169,12 +207,17 @@ impl Headroom {
 
     /// Waits until work of this size may start, or refuses it.
     pub async fn admit(&self, bytes: usize) -> Result<(), NoHeadroom> {
-        if bytes <= SMALL_WORK_BYTES || self.has_room(bytes) { Ok(()) } else { self.queue(bytes).await }
+        self.admit_from(Line::Others, bytes).await
+    }
+
+    /// The same for a request without records, and for a response.
+    pub async fn admit_read(&self, bytes: usize) -> Result<(), NoHeadroom> {
+        self.admit_from(Line::Reads, bytes).await
     }
 
     /// Waits like [`admit`](Self::admit), for work that cannot be refused. Small work waits too.
     pub async fn delay(&self, bytes: usize) {
-        if !self.has_room(bytes) && self.queue(bytes).await.is_err() {
+        if !self.has_room(bytes) && self.queue(Line::Others, bytes).await.is_err() {
             self.0.following.store(TURN_BYTES as i64, Relaxed);
         }
     }
@@ -189,19 +232,24 @@ impl Headroom {
         claim
     }
 
+    async fn admit_from(&self, line: Line, bytes: usize) -> Result<(), NoHeadroom> {
+        if bytes <= SMALL_WORK_BYTES || self.has_room(bytes) { Ok(()) } else { self.queue(line, bytes).await }
+    }
+
     #[boxed]
-    async fn queue(&self, bytes: usize) -> Result<(), NoHeadroom> {
+    async fn queue(&self, line: Line, bytes: usize) -> Result<(), NoHeadroom> {
         if self.follows_turn(bytes) {
             return Ok(());
         }
         // Work that does not fit queues again, so that it does not stop smaller work.
-        let turns = async { while !self.take_turn(bytes).await {} };
+        let turns = async { while !self.take_turn(line, bytes).await {} };
         timeout(WAIT_MAX, turns).await.map_err(|_| NoHeadroom)
     }
 
     /// Returns whether the work may start.
-    async fn take_turn(&self, bytes: usize) -> bool {
-        let Turns { trimmed_at, settling } = &mut *self.0.turn.lock().await;
+    async fn take_turn(&self, line: Line, bytes: usize) -> bool {
+        let _first = self.0.lines[line as usize].lock().await;
+        let Turns { trimmed_at, settling, slow } = &mut *self.0.turn.lock().await;
         if self.follows_turn(bytes) || self.has_room(bytes) {
             return true;
         }
@@ -213,9 +261,17 @@ impl Headroom {
         }
         sleep(PAUSE).await;
         settling.retain(|(start, _)| start.elapsed() < SETTLING_TIME);
-        let fits = self.fits(bytes + settling.iter().map(|(_, bytes)| bytes).sum::<usize>());
+        let (is_slow, other, now) = (bytes > SLOW_WORK_BYTES, slow[1 - line as usize], Instant::now());
+        let own = &mut slow[line as usize];
+        let owed = if is_slow { own.owed_to(other) } else { 0 };
+        let fits = self.fits(bytes + owed + settling.iter().map(|(_, bytes)| bytes).sum::<usize>());
+        if is_slow && fits {
+            settling.push((now, bytes));
+            *own = SlowWork { started_at: Some(now), waiting: None };
+        } else if is_slow {
+            own.waiting = Some((now, bytes));
+        }
         if fits {
-            settling.extend((bytes > SLOW_WORK_BYTES).then(|| (Instant::now(), bytes)));
             self.0.following.store(TURN_BYTES as i64, Relaxed);
         }
         fits

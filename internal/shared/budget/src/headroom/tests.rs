@@ -16,6 +16,10 @@ impl Host for Arc<SmallHost> {
         Some(HostUsage { limit: 128 * MIB, used: self.used_mib.load(Relaxed) * MIB, ..HostUsage::default() })
     }
 
+    fn hidden_socket_bytes(&self) -> usize {
+        4096
+    }
+
     fn report_shortage(&self, _: HostUsage) {
         self.reports.fetch_add(1, Relaxed);
     }
@@ -99,4 +103,51 @@ fn small_requests_rarely_measure() {
 fn dirty_pages_alone_hold_nothing_back() {
     let usage = HostUsage { limit: 128 * MIB, used: 40 * MIB, sockets: 0, dirty: 88 * MIB };
     assert_eq!(usage.room(), 28 * MIB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hundred_large_requests_of_one_line_do_not_starve_the_other() {
+    for (many, one) in [(Line::Reads, Line::Others), (Line::Others, Line::Reads)] {
+        let (headroom, _) = with_used(90);
+        let started = Arc::new(AtomicUsize::new(0));
+        let others = [(); 100].map(|()| {
+            let (headroom, started) = (headroom.clone(), started.clone());
+            ottla_lean::task::spawn(async move {
+                loop {
+                    started.fetch_add(headroom.admit_from(many, 6 * MIB).await.is_ok().into(), Relaxed);
+                }
+            })
+        });
+        sleep(Duration::from_millis(1234)).await;
+        let (admitted, waited) = timed(headroom.admit_from(one, 12 * MIB)).await;
+        assert!(admitted.is_ok() && waited <= SETTLING_TIME + 4 * PAUSE, "{admitted:?} after {waited:?}");
+
+        let before = started.load(Relaxed);
+        assert_eq!(headroom.admit_from(one, 100 * MIB).await, Err(NoHeadroom));
+        assert!(started.load(Relaxed) >= before + 2, "work that never fits has stopped the other line");
+        others.iter().for_each(|task| task.abort());
+    }
+}
+
+#[test]
+fn receive_buffers_share_a_sixteenth_of_a_small_host() {
+    const OWN: usize = 128 << 10;
+    let (headroom, _) = with_used(24);
+    headroom.measure();
+    let [mut first, mut second, mut third] = [(); 3].map(|()| SocketShare::new(&headroom));
+    assert_eq!((first.resize(OWN + 6 * MIB), second.resize(OWN)), (None, Some(OWN)));
+    assert_eq!(second.resize(OWN + 6 * MIB), Some(OWN + 2 * MIB));
+    drop(first);
+    assert_eq!((second.resize(OWN + MIB), third.resize(OWN)), (None, None));
+    assert_eq!(third.resize(32 * MIB), Some(OWN + 7 * MIB));
+    assert_eq!(SocketShare::new(&Headroom::default()).resize(32 * MIB), None);
+}
+
+#[test]
+fn sockets_that_the_host_does_not_report_count_while_they_are_open() {
+    let (headroom, _) = with_used(70);
+    let sockets = Vec::from_iter((0..10 * 1024).map(|_| SocketShare::new(&headroom)));
+    assert_eq!((headroom.measure().unwrap().used, headroom.try_admit(MIB)), (110 * MIB, Err(NoHeadroom)));
+    drop(sockets);
+    assert_eq!(headroom.measure().unwrap().used, 70 * MIB);
 }

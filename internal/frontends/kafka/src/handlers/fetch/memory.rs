@@ -20,7 +20,7 @@ const ORDINARY_PARTITIONS_MAX: usize = 2000;
 
 /// Waits until the host has the memory to read this many partitions.
 pub(super) async fn admit(context: &Context, partitions: usize) -> Result<(), NoHeadroom> {
-    let admitted = context.memory.headroom.admit(partitions * WORK_BYTES).await;
+    let admitted = context.memory.headroom.admit_read(partitions * WORK_BYTES).await;
     if partitions <= ORDINARY_PARTITIONS_MAX { Ok(()) } else { admitted }
 }
 
