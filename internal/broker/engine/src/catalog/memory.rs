@@ -1,6 +1,9 @@
 //! The limit for the memory of topics and partitions, which comes in addition to the budget.
 //!
 //! Only growth is refused. So a broker opens more topics than its limit allows, and clients can then delete some.
+//! The segments of tiered topics count only for the warning, because the broker could limit them only by losing or refusing records.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use ottla_budget::RAISE_BUDGET;
 use ottla_storage::conditions::Case;
@@ -49,11 +52,30 @@ impl Catalog {
         self.env.check_growth("lists of throttled replicas", before, before + more)
     }
 
+    /// No disk limits the number of tiered segments.
+    pub(crate) fn measure_tiered_memory(&self) {
+        let topics = self.topics();
+        let tiered = topics.all().filter(|topic| topic.settings.tiering.is_some());
+        self.report_tiered_memory(
+            tiered.flat_map(|topic| &topic.partitions).map(|log| log.memory().state).sum(),
+        );
+    }
+
+    pub(crate) fn report_tiered_memory(&self, bytes: usize) {
+        self.tiered_bytes.store(bytes, Relaxed);
+        self.report_topic_memory();
+    }
+
     pub(super) fn report_topic_memory(&self) {
         let (topics, (most, remedy)) = (self.topics(), self.topic_memory_limit());
-        let case = (topics.held_bytes() > most / 10 * 9).then(|| {
+        let tiered = self.tiered_bytes.load(Relaxed);
+        let case = (topics.held_bytes() + tiered > most / 10 * 9).then(|| {
+            let segments = match tiered >> 20 {
+                0 => String::new(),
+                mib => format!(", the segments of tiered topics need {mib} MiB until their retention deletes them"),
+            };
             Case::of_broker(&format_args!(
-                "{} partitions may need {} MiB, and the limit is {} MiB; for a higher one, {remedy}",
+                "{} partitions may need {} MiB{segments}, and the limit is {} MiB; for a higher one, {remedy}",
                 topics.partitions(),
                 topics.held_bytes() >> 20,
                 most >> 20

@@ -19,7 +19,7 @@ mod ordered;
 mod readers;
 mod requests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, atomic::AtomicUsize};
 
 use ottla_records::TopicId;
 use parking_lot::{Mutex, RwLock};
@@ -41,6 +41,8 @@ pub struct Catalog {
     pub(crate) own_topics: Mutex<Vec<TopicId>>,
     /// The memory that the host allows for topics.
     host_limit: OnceLock<usize>,
+    /// The memory for the segments of tiered topics, at the last measurement.
+    tiered_bytes: AtomicUsize,
     /// The owner of the groups sets it, because only a protocol adapter can read subscriptions.
     pub(crate) read_topics: OnceLock<ReadTopics>,
 }
@@ -49,8 +51,8 @@ impl Catalog {
     pub(crate) fn new(env: Arc<Env>) -> Self {
         let (topics, topic_changes) =
             (RwLock::new(Arc::new(Topics::new([], Vec::new()))), watch::Sender::new(0));
-        let (own_topics, host_limit, read_topics) = Default::default();
-        Self { env, topics, topic_changes, own_topics, host_limit, read_topics }
+        let (own_topics, host_limit, tiered_bytes, read_topics) = Default::default();
+        Self { env, topics, topic_changes, own_topics, host_limit, tiered_bytes, read_topics }
     }
 
     /// Takes the topics that the start has found.

@@ -40,6 +40,7 @@ fn is_almost_full(used: usize, limit: usize) -> bool {
 fn memory(monitor: &Monitor) {
     // Other processes, and work that needs no admission, change the free memory too.
     monitor.env.headroom.measure();
+    monitor.catalog.measure_tiered_memory();
     let (settings, registry) = (monitor.env.settings(), monitor.registry.size());
     let groups = monitor.env.metrics.group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
     for (cause, is_short, bytes) in [

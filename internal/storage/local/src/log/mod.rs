@@ -47,6 +47,8 @@ use crate::segment::Segment;
 const LISTED_BYTES: usize = 96;
 /// About how much memory a segment takes, with its part of the checkpoint.
 const SEGMENT_BYTES: usize = 512;
+/// The same for a tiered log, with the entries for the files in the bucket.
+const TIERED_SEGMENT_BYTES: usize = 1024;
 
 /// A log on local disk.
 pub struct LocalLog {
@@ -197,8 +199,9 @@ impl Log for LocalLog {
     }
 
     fn memory(&self) -> LogMemory {
+        let segment_bytes = if self.tiering().is_some() { TIERED_SEGMENT_BYTES } else { SEGMENT_BYTES };
         self.view(|view| {
-            let lists = view.tail.capacity() * TAIL_ENTRY_COST + view.segments.len() * SEGMENT_BYTES;
+            let lists = view.tail.capacity() * TAIL_ENTRY_COST + view.segments.len() * segment_bytes;
             let first = view.tail.partition_point(|entry| entry.next <= view.postponed_end);
             let records = view.tail.range(first..).flat_map(|entry| &entry.bytes).map(Bytes::len).sum();
             LogMemory { state: size_of::<Self>() + LISTED_BYTES + lists, records }

@@ -27,6 +27,17 @@ async fn the_budget_and_the_host_limit_the_partitions() {
 }
 
 #[tokio::test]
+async fn the_segments_of_tiered_topics_cause_the_warning_but_refuse_nothing() {
+    let broker = with_memory("32MiB", 16 << 20).await;
+    let cases = || broker.conditions().cases("too-many-partitions");
+    broker.catalog().report_tiered_memory(20 << 20);
+    broker.controller().get_or_create("a").await.unwrap();
+    assert!(cases()[0].detail.contains("the segments of tiered topics need 20 MiB"));
+    broker.catalog().measure_tiered_memory();
+    assert!(cases().is_empty());
+}
+
+#[tokio::test]
 async fn above_the_limit_only_growth_is_refused() {
     let broker = with_memory("32MiB", 1 << 20).await;
     let cases = || broker.conditions().cases("too-many-partitions").len();
