@@ -67,7 +67,12 @@ fn an_export_names_all_that_stays_behind_and_an_import_keeps_the_rest() {
     let (web, copy) = (start(filled()), dir());
     hold_schedule(&web);
     check(&web, "echo waits | ottla produce held -q; ottla storage backup backup >out", "");
-    let output = storage(&web.dir, "export kafka --data backup");
+    check(
+        &web,
+        "ottla storage export kafka --data backup --topic held >out 2>&1; echo $?; tail -1 out; ls kafka",
+        "4\nottla: Kafka would lack the records in the warnings above. [..]",
+    );
+    let output = storage(&web.dir, "export kafka --data backup --accept-loss");
     says(
         &output,
         &[

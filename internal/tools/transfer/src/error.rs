@@ -14,6 +14,11 @@ pub enum TransferError {
     /// Records are damaged or missing in Kafka's directories.
     #[error("{0}. Nothing was imported; --accept-loss imports what is left")]
     Loss(String),
+    /// Ottla has not delivered all scheduled records and dead letters.
+    #[error(
+        "Kafka would lack the records in the warnings above. Nothing was exported; --accept-loss exports the rest"
+    )]
+    Undelivered,
     /// One of Kafka's files cannot be understood.
     #[error("{} is damaged, or from an unknown version of Kafka: {what}", path.display())]
     Invalid {

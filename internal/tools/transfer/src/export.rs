@@ -15,7 +15,7 @@ use ottla_storage_tools::offline::{LogWriter, OfflineError, StoredData, WrittenL
 
 use crate::{
     Job, Result, Summary,
-    TransferError::Refused,
+    TransferError::{Refused, Undelivered},
     check_outside,
     copied::{Copied, finish_log},
     kafka::{
@@ -28,16 +28,20 @@ use crate::{
     settings, write_file,
 };
 
-/// Writes Kafka's files into `target`, which must be missing or empty, for the node with this id.
+/// Writes Kafka's files into `target`, which must be missing or empty, for the node with this id. With `accepts_loss`,
+/// the records that Ottla has not delivered yet are reported and left out.
 ///
 /// # Errors
 /// See [`TransferError`](crate::TransferError). The files written so far are then removed.
-pub fn export(job: &Job<'_>, target: &Path, node_id: i32) -> Result<Summary> {
+pub fn export(job: &Job<'_>, target: &Path, node_id: i32, accepts_loss: bool) -> Result<Summary> {
     let source = &StoredData::open(job.data)?;
     let registry = StoredRegistry::read(source)?;
     let names = || source.topics.iter().map(|it| &it.name).chain(registry.iter().map(|it| &it.topic));
     job.check_found(&|name| job.wants(name) && names().any(|it| it == name))?;
     check_outside(target, job.data)?;
+    if queues::note_waiting(job, source)? && !accepts_loss {
+        return Err(Undelivered);
+    }
     let dir = &fs::create_dir_all(target).and_then(|()| target.canonicalize()).map_err(failed(target))?;
     if fs::read_dir(dir).map_err(failed(dir))?.next().is_some() {
         return Err(Refused(format!("{} is not empty: use a new directory", target.display())));
@@ -47,7 +51,7 @@ pub fn export(job: &Job<'_>, target: &Path, node_id: i32) -> Result<Summary> {
     let directory_id = TopicId(job.random.next_16());
     let metadata = NewMetadata::new(node_id, directory_id, source.epoch, source.next_producer_id);
     let (copied, starts, ends) = Default::default();
-    let export = Export { job, source, dir, metadata, copied, starts, ends };
+    let export = Export { job, source, dir, metadata, copied, starts, ends, accepts_loss };
     export.write(node_id, directory_id, registry).inspect_err(|_| {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
@@ -64,6 +68,7 @@ struct Export<'a> {
     /// The entries of checkpoint files.
     starts: String,
     ends: String,
+    accepts_loss: bool,
 }
 
 impl Export<'_> {
@@ -76,11 +81,12 @@ impl Export<'_> {
         let Self { job, source, dir, .. } = self;
         let wanted = source.topics.iter().filter(|topic| job.wants(&topic.name));
         let settings = wanted.map(|topic| self.write_topic(topic)).collect::<Result<Vec<_>>>()?;
+        if queues::note_unread(job, source, &self.copied)? && !self.accepts_loss {
+            return Err(Undelivered);
+        }
         registry.iter().try_for_each(|registry| self.write_registry(registry))?;
         self.write_offsets()?;
         queues::write_starts(job, source, &self.copied, dir)?;
-        queues::note_waiting(job, source)?;
-        queues::note_unread(job, source, &self.copied)?;
         self.note_client_state()?;
         self.add_security()?;
         self.write_metadata()?;

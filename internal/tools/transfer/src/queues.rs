@@ -42,13 +42,14 @@ pub(crate) fn write_starts(job: &Job<'_>, source: &StoredData, copied: &Copied, 
     Ok(())
 }
 
-/// Warns about the records that wait for the exported topics, and for topics that do not exist.
-pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
+/// Warns about the records that wait for the exported topics, and for topics that do not exist. Returns whether there are any.
+pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<bool> {
     let mut counts = SortedMap::<_, u64>::new();
     for summary in source.routes()? {
         let Some(topic) = summary.route.topic().filter(|it| job.wants(it)) else { continue };
         *counts.entry((topic.clone(), summary.route.has_dead_letters())).or_default() += summary.records;
     }
+    let has_any = !counts.is_empty();
     for ((topic, are_dead_letters), count) in counts {
         let (noun, advice) = match are_dead_letters {
             true => ("dead letter", "start Ottla, see `ottla doctor`, and export again"),
@@ -60,12 +61,13 @@ pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
             counted(count, noun)
         ));
     }
-    Ok(())
+    Ok(has_any)
 }
 
 /// Warns about the records that a schedule has not read yet, as behind an open transaction. They are not pending yet.
-pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -> Result<()> {
-    let mut positions = SortedMap::new();
+/// Returns whether there are any.
+pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -> Result<bool> {
+    let (mut positions, mut has_any) = (SortedMap::new(), false);
     source.shares::<OfflineError>(|group, rows| {
         let rows = rows.iter().filter(|_| group.is_empty());
         positions.extend(rows.map(|it| ((it.key.partition.topic, it.key.partition.partition.0), it.start)));
@@ -77,6 +79,7 @@ pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -
         for (index, log) in (0..).zip(copied.logs(topic.id)) {
             let position = positions.get(&(topic.id, index)).map_or(log.start, |it| log.start.max(*it));
             if position < log.end {
+                has_any = true;
                 (job.print)(&format!(
                     "warning: {}-{index}: Kafka will never deliver the scheduled records from offset {position} on. To avoid that, \
                      let Ottla run until the last one is due, and export again",
@@ -85,7 +88,7 @@ pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -
             }
         }
     }
-    Ok(())
+    Ok(has_any)
 }
 
 /// A line for each partition of the exported topics that a group reads, and the number of finished records after those offsets.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ottla_lean::SortedMap;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{Offset, TopicId};
 use ottla_storage::StoredSettings;
 
@@ -25,13 +25,16 @@ pub(super) struct Cluster<'a> {
     pub(super) metadata: Metadata,
     /// The ids of the topics, by name.
     pub(super) ids: SortedMap<String, TopicId>,
-    /// Whether there is a metadata log. Otherwise the settings of the topics are unknown.
-    pub(super) has_settings: bool,
     accepts_loss: bool,
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn open(job: &'a Job<'a>, paths: &[PathBuf], accepts_loss: bool) -> Result<Self> {
+    pub(super) fn open(
+        job: &'a Job<'a>,
+        paths: &[PathBuf],
+        brokers: &[(i32, usize)],
+        accepts_loss: bool,
+    ) -> Result<Self> {
         let dirs = paths.iter().map(|path| LogDir::open(path)).collect::<Result<Vec<_>>>()?;
         if let Some([one, other]) = dirs.windows(2).find(|pair| pair[0].cluster_id != pair[1].cluster_id) {
             let (one, other) = (one.path.display(), other.path.display());
@@ -39,16 +42,10 @@ impl<'a> Cluster<'a> {
                 "{one} and {other} belong to different clusters: import one at a time"
             )));
         }
-        let mut cluster = Self {
-            job,
-            dirs,
-            metadata: Metadata::default(),
-            ids: SortedMap::new(),
-            has_settings: false,
-            accepts_loss,
-        };
-        cluster.has_settings = cluster.read_metadata()?;
-        if cluster.has_settings {
+        let mut cluster =
+            Self { job, dirs, metadata: Metadata::default(), ids: SortedMap::new(), accepts_loss };
+        cluster.check_brokers(brokers)?;
+        if cluster.read_metadata()? {
             cluster.note_differences()?;
         } else {
             cluster.infer_metadata()?;
@@ -106,6 +103,9 @@ impl<'a> Cluster<'a> {
                 dirs.push(dir);
             }
         }
+        // A new replica has the gaps of its leader before its own first compaction.
+        let cleaned_end =
+            dirs.iter().filter_map(|dir| dir.cleaned_ends.get(name)).max().copied().unwrap_or(Offset::ZERO);
         let is_in_sync = |dir: &&LogDir| in_sync.is_empty() || in_sync.contains(&dir.broker);
         if dirs.iter().any(is_in_sync) {
             dirs.retain(is_in_sync);
@@ -119,7 +119,7 @@ impl<'a> Cluster<'a> {
         for dir in &dirs {
             let mut log = KafkaLog::open(&dir.path.join(name))?;
             log.recovery_point = dir.recovery_points.get(name).copied().unwrap_or(Offset::ZERO);
-            log.cleaned_end = dir.cleaned_ends.get(name).copied().unwrap_or(Offset::ZERO);
+            log.cleaned_end = cleaned_end;
             start = dir.log_starts.get(name).map_or(start, |it| start.max(*it));
             let progress = if dirs.len() > 1 { Some(log.progress()?) } else { None };
             if best.is_none() || progress > best_progress {
@@ -136,6 +136,39 @@ impl<'a> Cluster<'a> {
             log.start = log.start.max(start);
         }
         Ok(best)
+    }
+
+    /// With ZooKeeper, only the user knows whether the directories are complete.
+    fn check_brokers(&self, expected: &[(i32, usize)]) -> Result<()> {
+        if expected.is_empty() {
+            if self.dirs.iter().any(|dir| !dir.uses_zookeeper) {
+                return Ok(());
+            }
+            return self.lose(
+                "Kafka used ZooKeeper, so its files do not tell whether a directory is missing: name all its brokers, as in \
+                 --brokers 1,2,3. For a broker with two directories in log.dirs, write 1:2"
+                    .into(),
+            );
+        }
+        // A directory may be named twice.
+        let given = |id: i32| {
+            let paths = self.dirs.iter().filter(|dir| dir.broker == id).map(|dir| &dir.path);
+            SortedSet::from_iter(paths.map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))).len()
+        };
+        let named = |id: i32| expected.iter().filter(|it| it.0 == id).map(|it| it.1).max().unwrap_or(0);
+        if let Some(id) = self.dirs.iter().map(|dir| dir.broker).find(|id| given(*id) > named(*id)) {
+            return Err(Refused(format!(
+                "the directories do not fit --brokers: broker {id} has at least {}, so write {id}:NUMBER",
+                given(id)
+            )));
+        }
+        for &(id, count) in expected.iter().filter(|(id, count)| given(*id) < *count) {
+            self.lose(format!(
+                "a directory of broker {id} is missing: it has {count}, but you gave {}",
+                given(id)
+            ))?;
+        }
+        Ok(())
     }
 
     /// Reads the newest copy of the metadata log. Returns whether there is one.
@@ -184,7 +217,7 @@ impl<'a> Cluster<'a> {
         }
         self.job.note(
             "without a metadata log, as with ZooKeeper, settings, users and ACLs stay behind. All topics get \
-             retention.ms=-1. Check their numbers of partitions, which follow from the directories",
+             retention.ms=-1. Their numbers of partitions follow from the directories",
         );
         let mut found = Vec::new();
         for dir in &self.dirs {

@@ -33,11 +33,17 @@ use crate::{
 const UNSEEN_PRODUCERS: i64 = 1 << 32;
 
 /// Adds the topics in `sources`, the directories of one stopped cluster, to a new or existing data directory. With
-/// `accepts_loss`, damaged and missing records are reported and skipped.
+/// `accepts_loss`, damaged and missing records are reported and skipped. `brokers` has the id of each broker with its
+/// number of directories. It may be empty if there is a metadata log.
 ///
 /// # Errors
 /// See [`TransferError`](crate::TransferError). The data directory then has the topics that it had before.
-pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<Summary> {
+pub fn import(
+    job: &Job<'_>,
+    sources: &[PathBuf],
+    brokers: &[(i32, usize)],
+    accepts_loss: bool,
+) -> Result<Summary> {
     sources.iter().try_for_each(|source| check_outside(job.data, source))?;
     if job.data.join(log_dir::META).exists() {
         return Err(Refused(format!(
@@ -45,7 +51,7 @@ pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<
             job.data.display()
         )));
     }
-    let cluster = &Cluster::open(job, sources, accepts_loss)?;
+    let cluster = &Cluster::open(job, sources, brokers, accepts_loss)?;
     job.check_found(&|name| job.wants(name) && cluster.ids.contains_key(name))?;
     let mut topics = Vec::new();
     for (name, &id) in cluster.ids.iter().filter(|(name, _)| job.wants(name)) {
@@ -167,45 +173,46 @@ impl Import<'_> {
 
     /// Returns the number of offsets between the batches.
     fn copy_batches(&mut self, source: &KafkaLog, log: &mut LogWriter, is_compacted: bool) -> Result<u64> {
-        let (mut missing, mut last_base, mut has_noted_gap) = (0, Offset::ZERO, false);
-        let mut fill = |log: &mut LogWriter, next: Offset| {
-            missing += u64::try_from(next.0 - log.end().0).unwrap_or(0);
-            log.fill_to(next)
+        let (mut missing, mut last_base, mut follows_damage) = (0, Offset::ZERO, false);
+        let cluster = self.cluster;
+        let mut fill = |log: &mut LogWriter, next: Offset, follows_damage: bool| -> Result<()> {
+            let end = log.end();
+            // Kafka's configuration file can make a topic compacted, without a trace in its settings.
+            if next > end && !is_compacted && end >= source.cleaned_end && !follows_damage {
+                let harm = match log.open_transactions().is_empty() {
+                    true => "",
+                    false => ". The gap is inside a transaction, so aborted records may become visible",
+                };
+                cluster.lose(format!(
+                    "{} lacks the records from offset {end} to {}, which Kafka has not compacted{harm}",
+                    source.dir.display(),
+                    next.0 - 1
+                ))?;
+            }
+            missing += u64::try_from(next.0 - end.0).unwrap_or(0);
+            Ok(log.fill_to(next)?)
         };
         source.read(&mut |event| {
             match event {
                 Event::Segment(base) => {
-                    // Kafka's configuration file can make a topic compacted, without a trace in its settings.
-                    let is_cleaned = is_compacted || log.end() < source.cleaned_end;
-                    if base > log.end() && !is_cleaned && !log.open_transactions().is_empty() {
-                        let (dir, end) = (source.dir.display(), log.end());
-                        if self.cluster.has_settings {
-                            self.cluster.lose(format!(
-                                "{dir} lacks a segment at offset {end} inside a transaction, so aborted records may \
-                                 become visible"
-                            ))?;
-                        } else if !std::mem::replace(&mut has_noted_gap, true) {
-                            self.job.note(&format!(
-                                "{dir} has a gap at offset {end} inside a transaction. Unless the topic was compacted, \
-                                 a segment is missing, and aborted records may become visible"
-                            ));
-                        }
-                    }
                     last_base = base;
                     log.roll();
                 }
                 Event::Batch(batch) => {
                     let header = batch.header();
                     self.state.next_producer_id = self.state.next_producer_id.max(header.producer_id.0 + 1);
-                    fill(log, header.base_offset)?;
+                    fill(log, header.base_offset, std::mem::take(&mut follows_damage))?;
                     log.append(header, batch.bytes())?;
                 }
-                fault => self.cluster.report(fault)?,
+                fault => {
+                    follows_damage |= matches!(fault, Event::Damage(_));
+                    cluster.report(fault)?;
+                }
             }
             Ok(())
         })?;
         // The offsets of lost records at the end are not used again, as far as the last segment could have had them.
-        fill(log, source.recovery_point.clamp(last_base, last_base.plus(i32::MAX.into())))?;
+        fill(log, source.recovery_point.clamp(last_base, last_base.plus(i32::MAX.into())), follows_damage)?;
         Ok(missing)
     }
 

@@ -66,7 +66,7 @@ impl LogDir {
             uses_zookeeper: value(&meta, "version") != Some("1"),
             log_starts: read_checkpoint(&path.join(LOG_STARTS))?,
             recovery_points: read_checkpoint(&path.join(RECOVERY_POINTS))?,
-            // This file only explains gaps, so the import can do without it.
+            // This file only explains gaps, so without it the import asks for consent.
             cleaned_ends: read_checkpoint(&path.join(CLEANED_ENDS)).unwrap_or_default(),
         })
     }

@@ -13,10 +13,14 @@ fn target(ottla: &Ottla) -> PathBuf {
 }
 
 fn round_trip(ottla: &Ottla, topics: &[&str]) -> Ottla {
+    round_trip_with(ottla, topics, false)
+}
+
+fn round_trip_with(ottla: &Ottla, topics: &[&str], accepts_gaps: bool) -> Ottla {
     let (copy, before) = (Ottla::new(), files(&ottla.data));
-    ottla.run(topics, |job| export(job, &target(ottla), 7)).unwrap();
+    ottla.run(topics, |job| export(job, &target(ottla), 7, false)).unwrap();
     assert!(files(&ottla.data) == before);
-    copy.run(&[], |job| import(job, &[target(ottla)], false)).unwrap();
+    copy.run(&[], |job| import(job, &[target(ottla)], &[], accepts_gaps)).unwrap();
     copy
 }
 
@@ -24,7 +28,9 @@ fn round_trip(ottla: &Ottla, topics: &[&str]) -> Ottla {
 async fn the_records_of_every_format_survive() {
     for name in ["v1", "v2", "v3", "v4", "cleaned"] {
         let ottla = golden(name);
-        let (copy, original) = (round_trip(&ottla, &[]).read().await, ottla.read().await);
+        // The settings of this directory do not show that it was compacted.
+        let copy = round_trip_with(&ottla, &[], name == "cleaned");
+        let (copy, original) = (copy.read().await, ottla.read().await);
         assert!(copy.keys().eq(original.keys()));
         for (copy, original) in copy.values().zip(original.values()) {
             let added = copy.batches.strip_prefix(&original.batches[..]).unwrap();
@@ -94,7 +100,7 @@ async fn only_a_decided_transaction_is_committed() {
             .unwrap();
     }
     broker.topics().reserve_producer_ids(10, ProducerId(0)).await.unwrap();
-    says(ottla.run(&[], |job| export(job, &target(&ottla), 1)).unwrap_err(), "in use");
+    says(ottla.run(&[], |job| export(job, &target(&ottla), 1, false)).unwrap_err(), "in use");
     broker.close().await.unwrap();
     let seen = &round_trip(&ottla, &[]).read().await["t-0"];
     assert_eq!((seen.bounds, &seen.aborted[..]), ((0, 6), &[(0, 1), (2, 3)][..]));
@@ -131,11 +137,14 @@ fn a_failed_export_removes_only_its_own_files() {
     let kafka = Kafka::with(&["t"]);
     kafka.segment("t-0", 0, &[batch(0), batch(1)]);
     let (ottla, before) = (Ottla::imported(&kafka), files(&kafka.path()));
-    says(ottla.run(&[], |job| export(job, &kafka.path(), 1)).unwrap_err(), "is not empty");
+    says(ottla.run(&[], |job| export(job, &kafka.path(), 1, false)).unwrap_err(), "is not empty");
     assert_eq!(files(&kafka.path()), before);
     for rest in [&[][..], &batch(1)[..70]] {
         fs::write(ottla.data.join("logs/1/00000000000000000000.log"), [&batch(0), rest].concat()).unwrap();
-        says(ottla.run(&[], |job| export(job, &target(&ottla), 1)).unwrap_err(), "damaged at offset 1");
+        says(
+            ottla.run(&[], |job| export(job, &target(&ottla), 1, false)).unwrap_err(),
+            "damaged at offset 1",
+        );
         assert_eq!(target(&ottla).read_dir().unwrap().count(), 0);
     }
 }

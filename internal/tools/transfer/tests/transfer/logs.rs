@@ -25,6 +25,7 @@ async fn offsets_survive_gaps_and_the_log_start() {
     kafka.segment("t-0", 20, &[]);
     kafka.segment("t-0", far, &[batch(far + 1)]);
     kafka.segment("t-0", far + 9, &[]);
+    kafka.write("cleaner-offset-checkpoint", format!("0\n1\nt 0 {}\n", far + 9));
     kafka.write("log-start-offset-checkpoint", "0\n1\nt 0 12\n");
     check(&Ottla::imported(&kafka), (12, far + 9), &[13, 15, far + 1]).await;
     kafka.write("log-start-offset-checkpoint", format!("0\n1\nt 0 {}\n", far + 9));
@@ -45,6 +46,7 @@ async fn leftovers_count_as_in_kafkas_recovery() {
     for dir in ["t-0.abc-delete", "t-0.abc-future", "t-0.abc-stray", "unlisted-0"] {
         kafka.segment(dir, 0, &[batch(9)]);
     }
+    kafka.write("cleaner-offset-checkpoint", "0\n1\nt 0 4\n");
     let ottla = Ottla::new();
     says(ottla.import(&[&kafka]).unwrap(), "ignored unlisted-0");
     check(&ottla, (0, 6), &[3, 4, 5]).await;
@@ -100,6 +102,7 @@ async fn open_transactions_end_as_the_coordinator_decided() {
     let kafka = Kafka::with(&["t", "__transaction_state"]);
     let first = [in_transaction(0, 7), in_transaction(2, 8), in_transaction(3, 9), in_transaction(4, 10)];
     let second = [marker(5, 7, Abort), marker(6, 8, Commit)];
+    kafka.write("cleaner-offset-checkpoint", "0\n1\nt 0 2\n");
     kafka.segment("t-0", 0, &first);
     kafka.segment("t-0", 5, &second);
     let states = [transaction_state(0, 9, 2), transaction_state(1, 10, 2), transaction_state(2, 10, 1)];
@@ -118,28 +121,48 @@ fn a_missing_segment_inside_a_transaction_needs_consent() {
     let kafka = Kafka::with(&["t"]);
     kafka.segment("t-0", 0, &[in_transaction(0, 7)]);
     kafka.segment("t-0", 2, &[in_transaction(2, 7), marker(3, 7, Commit)]);
-    says(Ottla::new().import(&[&kafka]).unwrap_err(), "lacks a segment at offset 1 inside a transaction");
+    says(Ottla::new().import(&[&kafka]).unwrap_err(), "The gap is inside a transaction");
     for useless in ["0\n1\nt 0 1\n", "damaged"] {
         kafka.write("cleaner-offset-checkpoint", useless);
-        says(Ottla::new().import(&[&kafka]).unwrap_err(), "lacks a segment");
+        says(Ottla::new().import(&[&kafka]).unwrap_err(), "lacks the records from offset 1 to 1");
     }
 }
 
 #[tokio::test]
-async fn a_gap_that_compaction_may_have_left_inside_a_transaction_is_only_noted() {
-    let (cleaned, with_zookeeper) = (Kafka::with(&["t"]), Kafka::new(1));
-    cleaned.write("cleaner-offset-checkpoint", "0\n1\nt 0 2\n");
-    with_zookeeper.write("meta.properties", "version=0\nbroker.id=1\n");
-    for (kafka, note) in
-        [(cleaned, "t-0 lacks 1 offset"), (with_zookeeper, "a gap at offset 1 inside a transaction")]
-    {
-        let (ottla, batches) =
-            (Ottla::new(), vec![in_transaction(0, 7), in_transaction(2, 7), marker(3, 7, Commit)]);
-        kafka.segment("t-0", 0, &batches[..1]);
-        kafka.segment("t-0", 2, &batches[1..]);
-        says(ottla.import(&[&kafka]).unwrap(), note);
-        assert_eq!(ottla.read().await["t-0"], Seen { bounds: (0, 4), batches, aborted: Vec::new() });
+async fn a_gap_needs_consent_unless_kafka_has_compacted_there() {
+    let lost_segment = [vec![batch(0)], vec![batch(2)]];
+    let lost_before_an_empty_segment = [vec![batch(0)], Vec::new()];
+    let wrong_last_offset = [vec![batch(0), batch(1)], vec![batch(3)]];
+    for (segments, offsets, end) in [
+        (lost_segment, &[0, 2][..], 3),
+        (lost_before_an_empty_segment, &[0], 2),
+        (wrong_last_offset, &[0, 1, 3], 4),
+    ] {
+        for uses_zookeeper in [false, true] {
+            let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+            if uses_zookeeper {
+                kafka.write("meta.properties", "version=0\nbroker.id=1\n");
+            }
+            kafka.segment("t-0", 0, &segments[0]);
+            kafka.segment("t-0", 2, &segments[1]);
+            says(ottla.import_of_brokers(&[&kafka], &[(1, 1)]).unwrap_err(), "which Kafka has not compacted");
+            says(ottla.import_the_rest(&kafka).unwrap(), "t-0 lacks the records from offset");
+            check(&ottla, (0, end), offsets).await;
+            kafka.write("cleaner-offset-checkpoint", "0\n1\nt 0 3\n");
+            says(Ottla::new().import_of_brokers(&[&kafka], &[(1, 1)]).unwrap(), "t-0 lacks 1 offset");
+        }
     }
+}
+
+#[tokio::test]
+async fn a_gap_that_compaction_has_left_inside_a_transaction_is_only_noted() {
+    let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+    kafka.write("cleaner-offset-checkpoint", "0\n1\nt 0 2\n");
+    let batches = vec![in_transaction(0, 7), in_transaction(2, 7), marker(3, 7, Commit)];
+    kafka.segment("t-0", 0, &batches[..1]);
+    kafka.segment("t-0", 2, &batches[1..]);
+    says(ottla.import(&[&kafka]).unwrap(), "t-0 lacks 1 offset");
+    assert_eq!(ottla.read().await["t-0"], Seen { bounds: (0, 4), batches, aborted: Vec::new() });
 }
 
 #[tokio::test]
@@ -152,6 +175,7 @@ async fn old_messages_become_batches() {
             recompress(&RecordBatch::parse(batch(offset).into()).unwrap(), codec, 8 << 20).unwrap();
         downgrade(&RecordBatch::parse(compressed).unwrap(), format, Offset(0), 8 << 20).unwrap()
     });
+    kafka.write("cleaner-offset-checkpoint", "0\n1\nt 0 8\n");
     kafka.segment("t-0", 0, &[messages.concat(), batch(8)]);
     let mut found = Vec::new();
     for batch in &Ottla::imported(&kafka).read().await["t-0"].batches {

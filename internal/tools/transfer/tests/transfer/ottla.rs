@@ -49,11 +49,15 @@ impl Ottla {
     }
 
     pub fn import(&self, sources: &[&Kafka]) -> Result<String, String> {
-        self.run(&[], |job| import(job, &Vec::from_iter(sources.iter().map(|it| it.path())), false))
+        self.import_of_brokers(sources, &[])
+    }
+
+    pub fn import_of_brokers(&self, sources: &[&Kafka], brokers: &[(i32, usize)]) -> Result<String, String> {
+        self.run(&[], |job| import(job, &Vec::from_iter(sources.iter().map(|it| it.path())), brokers, false))
     }
 
     pub fn import_the_rest(&self, source: &Kafka) -> Result<String, String> {
-        self.run(&[], |job| import(job, &[source.path()], true))
+        self.run(&[], |job| import(job, &[source.path()], &[], true))
     }
 
     /// Returns the output or the error.

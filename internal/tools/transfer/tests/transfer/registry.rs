@@ -40,8 +40,8 @@ async fn with_registry(kafka: &Kafka) -> Ottla {
 fn round_trip(ottla: &Ottla, topics: &[&str]) -> (Ottla, String) {
     let copy = Ottla::new();
     let dirs = [copy.root.path().join("kafka")];
-    let output = ottla.run(topics, |job| export(job, &dirs[0], 1)).unwrap()
-        + &copy.run(&[], |job| import(job, &dirs, false)).unwrap();
+    let output = ottla.run(topics, |job| export(job, &dirs[0], 1, false)).unwrap()
+        + &copy.run(&[], |job| import(job, &dirs, &[], false)).unwrap();
     (copy, output)
 }
 

@@ -79,12 +79,30 @@ fn with_zookeeper_the_directories_tell_the_topics() {
     kafka.write("a-1-0/partition.metadata", "version: 0\ntopic_id: AgICAgICAgICAgICAgICAg");
     kafka.segment("b-1", 0, &[batch(0)]);
     kafka.segment("b-2.abc-delete", 0, &[]);
-    says(ottla.import(&[&kafka]).unwrap_err(), "b-0 is missing");
+    says(ottla.import_of_brokers(&[&kafka], &[(1, 1)]).unwrap_err(), "b-0 is missing");
     says(ottla.import(&[&kafka, &Kafka::new(2)]).unwrap_err(), "different clusters");
     kafka.segment("b-0", 0, &[]);
-    says(ottla.import(&[&kafka]).unwrap(), "settings, users and ACLs stay behind");
+    says(ottla.import_of_brokers(&[&kafka], &[(1, 1)]).unwrap(), "settings, users and ACLs stay behind");
     assert_eq!(topics(&ottla), [r#"a-1 1 {"retention.ms": "-1"}"#, r#"b 2 {"retention.ms": "-1"}"#]);
     assert_eq!(ottla.stored().topics[0].id, TopicId([2; 16]));
+}
+
+#[test]
+fn with_zookeeper_the_user_names_the_brokers() {
+    let [first, second, other_disk] = [(1, "t-0"), (2, "t-1"), (2, "t-2")].map(|(broker, partition)| {
+        let kafka = Kafka::new(broker);
+        kafka.write("meta.properties", format!("version=0\nbroker.id={broker}\n"));
+        kafka.segment(partition, 0, &[batch(0)]);
+        kafka
+    });
+    let (ottla, all, brokers) = (Ottla::new(), [&first, &second, &other_disk], [(1, 1), (2, 2)]);
+    says(ottla.import(&[&first]).unwrap_err(), "name all its brokers");
+    for given in [&all[..1], &all[..2], &[&first, &second, &second]] {
+        says(ottla.import_of_brokers(given, &brokers).unwrap_err(), "a directory of broker 2 is missing");
+    }
+    says(ottla.import_of_brokers(&all, &[(1, 1), (2, 1)]).unwrap_err(), "broker 2 has at least 2");
+    says(ottla.import_of_brokers(&all, &brokers).unwrap(), "t: 3 partitions");
+    says(Ottla::new().import_the_rest(&first).unwrap(), "t: 1 partition");
 }
 
 #[test]
@@ -146,7 +164,7 @@ fn users_and_acls_come_only_with_a_whole_cluster_and_replace_none() {
         ["User:a", "DENY", "READ", "PREFIXED"]
     );
     says(
-        Ottla::new().run(&["t"], |job| import(job, &[kafka.path()], false)).unwrap(),
+        Ottla::new().run(&["t"], |job| import(job, &[kafka.path()], &[], false)).unwrap(),
         "0 passwords and 0 ACLs",
     );
 }
@@ -170,7 +188,7 @@ async fn transactional_ids_keep_their_outcomes_and_replace_none_that_was_used() 
             .unwrap();
         rows
     };
-    ottla.run(&["t"], |job| import(job, &[kafka.path()], false)).unwrap();
+    ottla.run(&["t"], |job| import(job, &[kafka.path()], &[], false)).unwrap();
     let mut expected = rows();
     let found = expected.iter().map(|it| (it.previous.unwrap().id.0 ^ i64::MIN, it.outcome));
     let outcomes = [None, Some(Abort), Some(Commit), Some(Abort), Some(Commit), Some(Abort)];
@@ -185,7 +203,7 @@ async fn transactional_ids_keep_their_outcomes_and_replace_none_that_was_used() 
     storage.close().await.unwrap();
     drop(storage);
     says(
-        ottla.run(&["u"], |job| import(job, &[kafka.path()], false)).unwrap(),
+        ottla.run(&["u"], |job| import(job, &[kafka.path()], &[], false)).unwrap(),
         "its own state of 1 transactional id",
     );
     assert_eq!(rows(), expected);

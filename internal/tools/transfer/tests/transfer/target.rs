@@ -21,7 +21,7 @@ async fn topics_join_those_of_any_earlier_format() {
         let (kafka, ottla) = (source(), golden(name));
         let ids = |it: ottla_storage_tools::offline::StoredData| (it.offsets().unwrap(), it.next_producer_id);
         let before = ids(ottla.stored());
-        let import = |topics| ottla.run(topics, |job| import(job, &[kafka.path()], false));
+        let import = |topics| ottla.run(topics, |job| import(job, &[kafka.path()], &[], false));
         says(import(&["a"]).unwrap(), "1 topic with 79 bytes");
         says(import(&[]).unwrap_err(), "already has the topic a");
         says(import(&["c"]).unwrap_err(), "no topic c");
@@ -38,7 +38,8 @@ async fn a_start_or_the_next_import_removes_an_interrupted_one() {
     for starts in [false, true] {
         let (kafka, ottla) = (source(), Ottla::new());
         let print = &|line: &str| panic!("interrupted after {line}");
-        let interrupted = || ottla.run(&[], |job| import(&Job { print, ..*job }, &[kafka.path()], false));
+        let interrupted =
+            || ottla.run(&[], |job| import(&Job { print, ..*job }, &[kafka.path()], &[], false));
         assert!(catch_unwind(AssertUnwindSafe(interrupted)).is_err());
         assert!(ottla.data.join("logs/1").exists());
         if starts {
@@ -71,7 +72,7 @@ fn only_an_import_may_write_to_one_folder_of_its_source() {
     let mut ottla = Ottla::new();
     ottla.data = kafka.path().join("ottla.new");
     says(ottla.import(&[&kafka]).unwrap(), "2 topics");
-    let exported = ottla.run(&[], |job| export(job, &job.data.join("ottla.new"), 1));
+    let exported = ottla.run(&[], |job| export(job, &job.data.join("ottla.new"), 1, false));
     says(exported.unwrap_err(), "lies in the source");
 }
 
