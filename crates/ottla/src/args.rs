@@ -339,6 +339,18 @@ pub enum StorageCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Delete topics of a stopped broker, for example if it lacks the memory to start with them.
+    DeleteTopics {
+        /// The topics. `ottla storage dump DIR/state.db` lists them
+        #[arg(value_name = "TOPIC", required = true)]
+        topics: Vec<String>,
+        /// The data directory
+        #[arg(long, value_name = "DIR", default_value = "ottla-data")]
+        data: PathBuf,
+        /// Delete them. Without this flag, the command only lists them
+        #[arg(long)]
+        yes: bool,
+    },
     /// Make a stopped broker's data directory forget its bucket. The bucket stays as it is.
     LeaveBucket {
         #[command(flatten)]
@@ -364,6 +376,9 @@ pub enum StorageCommand {
         sources: Vec<PathBuf>,
         #[command(flatten)]
         shared: TransferArgs,
+        /// For a cluster with ZooKeeper: the ids of all its brokers. Write ID:N for a broker with N directories in log.dirs
+        #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = broker_with_directories)]
+        brokers: Vec<(i32, usize)>,
         /// Import what is left if records are damaged or missing
         #[arg(long)]
         accept_loss: bool,
@@ -378,7 +393,16 @@ pub enum StorageCommand {
         /// Kafka's node.id
         #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(i32).range(0..))]
         node_id: i32,
+        /// Export even if scheduled records or dead letters still wait for their delivery
+        #[arg(long)]
+        accept_loss: bool,
     },
+}
+
+fn broker_with_directories(text: &str) -> Result<(i32, usize), &'static str> {
+    let (id, count) = text.split_once(':').unwrap_or((text, "1"));
+    let count = count.parse().ok().filter(|count| *count > 0);
+    id.parse().ok().zip(count).ok_or("write ID or ID:N, such as 1 or 1:2")
 }
 
 /// The flags of both `ottla storage import` and `export`.

@@ -17,6 +17,7 @@ mod causes;
 mod cluster;
 mod container;
 mod debug;
+mod delete_topics;
 mod drill;
 mod gateway;
 mod glibc;

@@ -26,7 +26,9 @@ use ottla_transfer::{Job, Summary, TransferError, export, import};
 
 use crate::{
     args::{StorageCommand, TransferArgs},
-    bucket, owner, progress,
+    bucket,
+    delete_topics::{self, DeletionError},
+    owner, progress,
     repair::{Outcome, repair},
 };
 
@@ -63,19 +65,21 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         }
         StorageCommand::Restore { source, data, at: None } => return run_restore(source, data),
         StorageCommand::Repair { dir, yes } => return run_repair(dir.path(), *yes),
+        StorageCommand::DeleteTopics { topics, data, yes } => return run_deletion(data, topics, *yes),
         StorageCommand::LeaveBucket { dir, lose_remote } => return leave_bucket(dir.path(), *lose_remote),
         StorageCommand::KeepBucket { dir } => return keep_bucket(dir.path()),
         StorageCommand::TakeBucket { dir } => return take_bucket(dir.path()),
-        StorageCommand::Import { sources, shared, accept_loss } => {
+        StorageCommand::Import { sources, shared, brokers, accept_loss } => {
             return transfer(shared, "imported", &|job| {
                 warn_of_space(job.data, progress::total_bytes(sources), Some(job.data));
-                let imported = progress::show("importing", sources, || import(job, sources, *accept_loss));
+                let imported =
+                    progress::show("importing", sources, || import(job, sources, brokers, *accept_loss));
                 // An import that fails has created files too.
                 owner::hand_over(job.data);
                 imported
             });
         }
-        StorageCommand::Export { target, shared, node_id } => {
+        StorageCommand::Export { target, shared, node_id, accept_loss } => {
             // An export of some topics may be much smaller than the directory.
             if !shared.topic.is_empty() {
                 warn_of_space(target, progress::total_bytes(&[&shared.data]), beside(&shared.data, target));
@@ -83,7 +87,7 @@ pub fn run(command: &StorageCommand) -> ExitCode {
                 return ExitCode::from(UNUSABLE);
             }
             return transfer(shared, "exported", &|job| {
-                progress::show("exporting", &[job.data], || export(job, target, *node_id))
+                progress::show("exporting", &[job.data], || export(job, target, *node_id, *accept_loss))
             });
         }
     };
@@ -297,6 +301,20 @@ fn run_repair(data: &Path, is_confirmed: bool) -> ExitCode {
             ExitCode::from(UNUSABLE)
         }
     }
+}
+
+fn run_deletion(data: &Path, topics: &[String], is_confirmed: bool) -> ExitCode {
+    let done = delete_topics::run(data, topics, is_confirmed);
+    // A command that fails may have created files too.
+    owner::hand_over(data);
+    let Err(error) = done else { return ExitCode::SUCCESS };
+    eprintln!("ottla: nothing was deleted: {error}");
+    ExitCode::from(match error {
+        DeletionError::Data(_) | DeletionError::Store(_) => UNUSABLE,
+        DeletionError::Unconfirmed => DAMAGED,
+        DeletionError::Unknown(_) => 8,
+        _ => 1,
+    })
 }
 
 fn leave_bucket(data: &Path, may_lose_remote: bool) -> ExitCode {

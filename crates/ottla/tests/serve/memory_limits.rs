@@ -5,13 +5,13 @@ use std::{fs, thread};
 use ottla_protocol::{
     ErrorCode,
     messages::{
-        create_topics::{CreatableTopic, CreateTopicsRequest},
+        create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
         describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
     },
 };
 use rustix::process::Signal;
 
-use super::process::{ONE_THREAD, Ottla, dir, limited};
+use super::process::{ONE_THREAD, Ottla, binary, dir, limited};
 
 /// 256 MiB, which leave 64 MiB for the budget and 64 MiB for topics.
 const LIMIT: &str = "ulimit -v 262144";
@@ -50,6 +50,56 @@ fn a_budget_that_does_not_fit_is_reported_and_the_default_fits() {
         assert_eq!(shown.contains("# warning: memory.budget is 65 MiB, but the address space"), is_raised);
         assert_eq!(shown.contains("# default, because the address space"), !is_raised);
     }
+}
+
+#[test]
+fn a_stopped_broker_loses_all_named_topics_with_their_views_or_none() {
+    let dir = dir();
+    let broker = Ottla::start(dir.path(), &[]);
+    let topic = |(name, setting, value): (&str, &str, &str)| CreatableTopic {
+        name: name.to_owned().into(),
+        num_partitions: 2,
+        replication_factor: 1,
+        configs: vec![CreatableTopicConfig {
+            name: setting.to_owned().into(),
+            value: Some(value.to_owned().into()),
+            ..Default::default()
+        }],
+        ..CreatableTopic::default()
+    };
+    let topics = [
+        ("ordered", "order.view", "view"),
+        ("safe", "deletion.protection.enable", "true"),
+        ("plain", "retention.ms", "-1"),
+    ];
+    let request =
+        CreateTopicsRequest { topics: topics.map(topic).into(), timeout_ms: 60_000, ..Default::default() };
+    assert!(broker.client().call(5, &request).topics.iter().all(|it| it.error_code == ErrorCode::NONE));
+    let check = |args: &str, code, expected: &str| {
+        let mut command = binary();
+        let output = command
+            .current_dir(dir.path())
+            .args(["storage", "delete-topics"])
+            .args(args.split(' '))
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.code() == Some(code) && text.contains(expected),
+            "{args}: {:?}: {text}",
+            output.status
+        );
+    };
+    check("plain --yes", 4, "nothing was deleted");
+    broker.stop(Signal::TERM);
+    check("plain", 6, "would delete plain (partitions: 2)");
+    check("plain typo --yes", 8, "no topic 'typo'");
+    check("plain safe --yes", 1, "'safe' is protected");
+    check("plain view --yes", 1, "view of the ordered topic 'ordered'");
+    check("plain ordered --yes", 0, "deleted ordered (partitions: 2)\ndeleted view (partitions: 1)");
+    let broker = Ottla::start(dir.path(), &[]);
+    let exists = |name: &str| create(&broker, &[name.into()], 1) == ErrorCode::TOPIC_ALREADY_EXISTS;
+    assert_eq!(["plain", "ordered", "view", "safe"].map(exists), [false, false, false, true]);
 }
 
 #[test]

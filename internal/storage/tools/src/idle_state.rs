@@ -1,5 +1,5 @@
 //! The state database of a data directory that no broker is using. Programs change users in it before the first
-//! start, or while the broker is stopped.
+//! start, or while the broker is stopped. They also delete topics in it.
 
 use std::{
     io,
@@ -8,7 +8,7 @@ use std::{
 };
 
 use ottla_storage::{
-    AccessMark, IfMarked, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
+    AccessMark, IfMarked, SecurityChange, SecurityRows, SecurityStore, StateStoreError, TopicStore, UserRow,
 };
 use ottla_storage_files::{
     data_dir::{DirLock, write_access},
@@ -73,6 +73,11 @@ impl IdleState {
 
     /// The users, permissions and quotas.
     pub fn security(&self) -> &impl SecurityStore {
+        &self.state
+    }
+
+    /// The next start removes the logs of the topics that are marked as deleted here.
+    pub fn topics(&self) -> &impl TopicStore {
         &self.state
     }
 

@@ -6,7 +6,7 @@
 //! | [`repair`] | keeps everything that is intact, so that a broker can start |
 //! | `backup` | copies a directory while a broker uses it |
 //! | [`offline`] | adds whole logs for an import, and reads them for an export |
-//! | `idle_state` | changes users while no broker runs |
+//! | `idle_state` | changes users and deletes topics while no broker runs |
 //!
 //! They read and write through the broker's own code. Most of their tests need a running store too, and are in
 //! `internal/storage/local/tests`.

@@ -33,6 +33,7 @@ fn topics() -> Topics<'static> {
         logs: logs.collect(),
         known: KnownLogs { live, deleting: HashSet::new(), next: None },
         committed: HashMap::new(),
+        ordered: Vec::new(),
         transactions: Vec::new(),
         remote: Default::default(),
         salvage: None,
