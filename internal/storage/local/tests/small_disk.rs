@@ -318,7 +318,7 @@ async fn the_limit_takes_read_records_of_large_topics_first_and_protected_ones_l
 
 #[tokio::test]
 async fn a_new_limit_shortens_the_oldest_active_segment_or_deletes_it_without_space() {
-    for (is_full, start) in [(false, 72), (true, 96)] {
+    for (is_full, start) in [(false, 54), (true, 96)] {
         let mut small = SmallStore::new(4, &unlimited());
         // The oldest log is too small to matter.
         for (log, batches) in [(3, 1), (1, 3 * BATCHES), (0, 3 * BATCHES), (2, 3 * BATCHES)] {
@@ -335,9 +335,9 @@ async fn a_new_limit_shortens_the_oldest_active_segment_or_deletes_it_without_sp
 }
 
 #[tokio::test]
-async fn a_new_limit_keeps_the_newer_half_of_each_log_or_what_the_free_space_allows() {
+async fn a_new_limit_keeps_as_much_of_each_log_as_the_free_space_allows() {
     // 440 batches fill 85 % of the disk, and 49 take two thirds of the rest.
-    for (logs, batches, start) in [(1, 288, 144), (1, 440, 391), (4, 110, 61)] {
+    for (logs, batches, start) in [(1, 288, 137), (1, 440, 391), (4, 110, 61)] {
         let mut small = SmallStore::new(logs as u64, &unlimited());
         for turn in 0..2 * logs {
             small.write(turn % logs, batches / 2).await;
@@ -348,6 +348,23 @@ async fn a_new_limit_keeps_the_newer_half_of_each_log_or_what_the_free_space_all
         for log in 0..logs {
             assert_eq!(small.offsets(log).await, Vec::from_iter(start..batches.cast_signed()));
         }
+        small.store.close();
+    }
+}
+
+#[tokio::test]
+async fn a_small_excess_costs_only_an_eighth_of_a_large_segment() {
+    // Three segments exceed the start of deletions by 0.1 MiB: one in each log, or all in one log.
+    for logs in [3, 1] {
+        let mut small = SmallStore::new(logs, &unlimited());
+        small.logs[0].set_settings(LogSettings { segment_bytes: 81 * 32_600, ..expendable() });
+        for turn in 0..3 {
+            small.write(turn % logs as usize, 81).await;
+        }
+        let small = small.restart(|_| {});
+        small.reach(&[11, 0, 0][..logs as usize]);
+        let small = small.restart(|_| {});
+        assert_eq!(small.offsets(0).await, Vec::from_iter(11..243 / logs.cast_signed()));
         small.store.close();
     }
 }
@@ -452,18 +469,18 @@ async fn a_power_cut_while_a_segment_is_shortened_keeps_its_end() {
     let first = sim.record().ops().len();
     let small = small.restart(fill);
     small.wait_an_hour();
-    small.reach(&[36]);
+    small.reach(&[33]);
     small.store.close();
     let (record, mut was_resumed) = (sim.record(), false);
     for at in first..=record.ops().len() {
         let mut small =
             open(SimDisk::from_image(PowerCut::new(&record, at, NOTHING).image(Path::new(ROOT), at as u64)));
         let start = small.starts()[0];
-        assert!(matches!(start, 0 | 36), "{start} after step {at}");
-        if start == 36 && small.disk.used() > 2 * MIB && !was_resumed {
+        assert!(matches!(start, 0 | 33), "{start} after step {at}");
+        if start == 33 && small.disk.used() > 2 * MIB && !was_resumed {
             (small, was_resumed) = (small.restart(fill), true);
             small.wait_an_hour();
-            small.reach(&[36]);
+            small.reach(&[33]);
         }
         assert_eq!(small.offsets(0).await, Vec::from_iter(start..72), "after step {at}");
         small.store.close();

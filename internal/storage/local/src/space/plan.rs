@@ -225,6 +225,11 @@ impl DiskUsage {
 }
 
 impl DeletionPlan {
+    /// This much must go.
+    pub(crate) fn needed_bytes(&self) -> u64 {
+        (self.expected + self.step).saturating_sub(self.limit)
+    }
+
     /// Whether `more` bytes go too, after `freed` of the `available` ones.
     pub(crate) fn deletes(&self, more: u64, freed: u64, available: u64) -> bool {
         let left = self.expected.saturating_sub(freed);

@@ -29,6 +29,11 @@ impl SegmentSizes {
         Self { least: (space / segments.max(1)).clamp(BYTES_MIN, most), most }
     }
 
+    /// The size for the largest logs.
+    pub(crate) fn most(self) -> u64 {
+        self.most
+    }
+
     /// The size for a log of this length.
     pub(crate) fn of_log(self, log_bytes: u64) -> u32 {
         u32::try_from((log_bytes / LOG_PARTS).clamp(self.least, self.most)).unwrap_or(u32::MAX)

@@ -189,7 +189,7 @@ impl DiskLimit {
             logs.retain(|log| !oldest.waits_for_transaction(log));
         }
         let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
-        oldest.choose(&mut logs, |more| {
+        oldest.choose(&mut logs, plan.needed_bytes(), |more| {
             let goes = plan.deletes(more, freed, available);
             freed += if goes { more } else { 0 };
             goes

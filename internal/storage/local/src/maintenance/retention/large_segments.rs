@@ -1,4 +1,4 @@
-//! Deletes the older part of segments that hold most of their log, such as those from before the limit for the whole disk.
+//! Deletes the older part of large segments, such as those from before the limit for the whole disk.
 //!
 //! The log start moves into the segment, and then a copy of the rest replaces it. After a crash in between, the disk is still
 //! above its limit, so the next check makes the copy. If the copy does not fit or has failed, a [hole](super::holes) frees the

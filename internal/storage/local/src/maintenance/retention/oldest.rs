@@ -24,6 +24,8 @@ use crate::{
 
 /// A smaller segment is not worth a copy.
 const LARGE_BYTES: u64 = 1 << 20;
+/// A shortened segment loses at least one part in this many. So all its copies together are at most seven times as large.
+const SHORTENED_PARTS: u64 = 8;
 /// With less space, the files of a copy would not fit.
 const COPY_BYTES_MIN: u64 = 64 << 10;
 /// A topic fills the disk unless the largest one is this many times larger.
@@ -149,8 +151,14 @@ impl TopicSizes {
 }
 
 impl Oldest<'_> {
-    /// Chooses the next segments, as long as `accept` agrees. It gets the bytes that go together.
-    pub(super) fn choose(&self, logs: &mut [ExpendableLog], mut accept: impl FnMut(u64) -> bool) {
+    /// Chooses the next segments, as long as `accept` agrees. It gets the bytes that go together. Of a large segment, only the
+    /// `needed` bytes go.
+    pub(super) fn choose(
+        &self,
+        logs: &mut [ExpendableLog],
+        mut needed: u64,
+        mut accept: impl FnMut(u64) -> bool,
+    ) {
         let (mut candidates, mut sizes) = (BinaryHeap::new(), TopicSizes::of(logs));
         for (number, log) in logs.iter_mut().enumerate() {
             candidates.extend(self.next_of(number, log, &sizes));
@@ -163,7 +171,7 @@ impl Oldest<'_> {
             }
             let log = &mut logs[number];
             let rest = log.unsorted_after_candidate.take();
-            let kept = if rest.is_none() { self.kept_bytes(log, end - 1) } else { None };
+            let kept = if rest.is_none() { self.kept_bytes(log, end - 1, needed) } else { None };
             let bytes = log.segments[log.chosen..end].iter().map(|it| disk_bytes(it)).sum::<u64>()
                 + log.unsorted.zip(rest).map_or(0, |(all, rest)| all.unsorted.bytes - rest.unsorted.bytes)
                 - kept.unwrap_or(0);
@@ -179,6 +187,7 @@ impl Oldest<'_> {
                 needs_hole: self.needs_hole(&log.segments[end - 1], kept_bytes),
             });
             (log.chosen, log.bytes) = (end - usize::from(kept.is_some()), log.bytes.saturating_sub(bytes));
+            needed = needed.saturating_sub(bytes);
             sizes.take(number, bytes);
             candidates.extend(self.next_of(number, log, &sizes));
         }
@@ -187,22 +196,27 @@ impl Oldest<'_> {
     /// Whether an open transaction keeps the first segment of a log from being shortened.
     pub(super) fn waits_for_transaction(&self, log: &ExpendableLog) -> bool {
         log.closed > 0
-            && self.kept_bytes(log, 0).is_some()
+            && self.kept_bytes(log, 0, u64::MAX).is_some()
             && Some(log.log.bounds().last_stable) < log.log.view(|view| view.end_of(&log.segments[0]))
     }
 
-    /// How much of a segment stays, if it holds most of its log and is much larger than the limit would have made it.
-    /// At most half stays, so all its copies together are no larger than the segment.
-    fn kept_bytes(&self, log: &ExpendableLog, at: usize) -> Option<u64> {
+    /// How much of a segment stays, if it is much larger than the limit would have made it. One that holds most of its log loses
+    /// at most half at a time, so that its newer records do not go before the older ones of other logs.
+    fn kept_bytes(&self, log: &ExpendableLog, at: usize, needed: u64) -> Option<u64> {
         let (segment, usual) = (&log.segments[at], u64::from(self.sizes.of_log(log.bytes)));
         let len = segment.stored_len();
-        let is_large = len > LARGE_BYTES.max(2 * usual).max(log.bytes / 2) && !segment.is_remote();
+        let is_stable = || Some(log.log.bounds().last_stable) >= log.log.view(|view| view.end_of(segment));
+        let exceeds_need = || len > needed.max(2 * self.sizes.most()) && is_stable();
+        let is_large = len > LARGE_BYTES.max(2 * usual)
+            && !segment.is_remote()
+            && (len > log.bytes / 2 || exceeds_need());
         let most = match segment.allows_holes() {
             // The copy may also take two thirds of the hole.
             true => Some(self.copy_bytes.max((3 * self.copy_bytes + 2 * len) / 5)),
             false => Some(self.copy_bytes).filter(|it| *it >= COPY_BYTES_MIN && !segment.is_uncopyable()),
         };
-        most.filter(|_| is_large && log.shortened.is_none()).map(|most| most.min(len / 2))
+        most.filter(|_| is_large && log.shortened.is_none())
+            .map(|most| most.min(len - needed.clamp(len / SHORTENED_PARTS, len / 2)))
     }
 
     fn needs_hole(&self, segment: &Segment, kept_bytes: u64) -> bool {
@@ -266,7 +280,7 @@ impl Oldest<'_> {
         {
             return Ok(DELETED);
         }
-        if self.kept_bytes(log, at).is_some()
+        if self.kept_bytes(log, at, u64::MAX).is_some()
             && segment.hole_len() == 0
             && let Ok(first) = self.readers.first_time(&log.log, segment)
             && first <= self.now
