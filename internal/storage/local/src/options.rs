@@ -70,6 +70,8 @@ pub struct Options {
     pub full_disk_pause: Duration,
     /// How often expired segments are searched for (`log.retention.check.interval.ms`).
     pub retention_interval: Duration,
+    /// How often the records in the files of the WAL are erased.
+    pub erasure_interval: Duration,
     /// The most that the disk may hold, in percent of its size, before the oldest segments are deleted
     /// (`log.retention.disk.percent`). `None` means no limit.
     pub retention_disk_percent: Option<u8>,
@@ -114,6 +116,7 @@ impl Default for Options {
             is_buffered: false,
             full_disk_pause: Duration::from_secs(1),
             retention_interval: Duration::from_secs(300),
+            erasure_interval: Duration::from_secs(24 * 3600),
             workers: WorkerLimits::default(),
             retention_disk_percent: None,
             scrub_interval: None,

@@ -48,13 +48,17 @@ fn options() -> Options {
 }
 
 fn try_open(dir: &Path) -> Result<LocalStorage, LocalStorageError> {
+    try_open_with(dir, &options())
+}
+
+fn try_open_with(dir: &Path, options: &Options) -> Result<LocalStorage, LocalStorageError> {
     let environment = Environment {
         disk: Arc::new(RealDisk::probe(dir).unwrap()),
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SystemRandom::open().unwrap()),
         faults: Arc::new(|fault: &str| panic!("{fault}")),
     };
-    LocalStorage::open(environment, dir, &options())
+    LocalStorage::open(environment, dir, options)
 }
 
 fn settings(partition: usize) -> LogSettings {
@@ -163,10 +167,19 @@ async fn check_copy(dir: &Path, topic: TopicId, acknowledged: &[i64]) {
 
 #[test]
 fn a_store_starts_from_a_copy_made_while_another_writes() {
+    copy_while_writing(&options());
+}
+
+#[test]
+fn a_store_starts_from_a_copy_made_while_the_wal_is_erased() {
+    copy_while_writing(&Options { erasure_interval: Duration::from_millis(100), ..options() });
+}
+
+fn copy_while_writing(options: &Options) {
     let dir = scratch_dir();
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
-    let store = try_open(&data).unwrap();
+    let store = try_open_with(&data, options).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, LOGS as u32))).unwrap();
     let (acknowledged, stop) = (<[AtomicI64; LOGS]>::default(), AtomicBool::new(false));
     thread::scope(|scope| {

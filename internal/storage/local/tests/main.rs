@@ -11,6 +11,7 @@ mod compaction;
 mod conditions;
 mod damage;
 mod deletion;
+mod erasure;
 mod eviction;
 mod faults;
 mod first_start;

@@ -17,6 +17,7 @@
 
 mod backup_hold;
 mod deleted_logs;
+mod erasure;
 mod memory;
 mod schedule;
 mod sealing;
@@ -42,8 +43,8 @@ use ottla_storage_files::{causes::DISK_UNRELIABLE, data_dir::ClockFile, disk::is
 
 pub use self::deleted_logs::GoneHandler;
 pub(crate) use self::{
-    backup_hold::BackupHold, deleted_logs::DeletedLogs, memory::MemoryTrimmer, schedule::CheckpointSchedule,
-    writer::CheckpointWriter,
+    backup_hold::BackupHold, deleted_logs::DeletedLogs, erasure::Erasure, memory::MemoryTrimmer,
+    schedule::CheckpointSchedule, writer::CheckpointWriter,
 };
 use crate::{
     commit::{Control, DurableEnd, WalInbox},
@@ -77,6 +78,7 @@ pub(crate) struct Checkpointer {
     pub(crate) writer: CheckpointWriter,
     pub(crate) retention_schedule: RetentionSchedule,
     pub(crate) deleted_logs: DeletedLogs,
+    pub(crate) erasure: Erasure,
     pub(crate) backup_hold: BackupHold,
     pub(crate) memory: MemoryTrimmer,
     pub(crate) durable_end: Arc<DurableEnd>,
@@ -178,7 +180,7 @@ impl Checkpointer {
             self.checkpoint(sequence, now)?;
         }
         self.memory.run(now);
-        Ok(())
+        self.erasure.run(&self.ring, &self.inbox, &mut self.schedule, self.durable_end.lsn(), now)
     }
 
     fn is_full_with_sealed_files(&self) -> bool {
@@ -344,6 +346,7 @@ mod tests {
             backup_hold: BackupHold::new(disk.clone(), root.join("wal")),
             wal_sync_due: Duration::MAX,
             clock_file: None,
+            erasure: Erasure::new(Duration::MAX, Duration::ZERO),
             scrub: Arc::default(),
             seals_all: false,
             conditions: Conditions::new(Arc::new(ManualClock::at(0))),

@@ -92,7 +92,7 @@ pub(super) fn next_cut(file: &dyn DiskFile, len: u64, is_short: bool) -> u64 {
 }
 
 /// How many names a file has in the file system. A simulated file has none.
-pub(super) fn count_names(file: &dyn DiskFile) -> Option<usize> {
+pub(crate) fn count_names(file: &dyn DiskFile) -> Option<usize> {
     file.as_fd().map_or(Some(0), |fd| rustix::fs::fstat(fd).ok()?.st_nlink.try_into().ok())
 }
 

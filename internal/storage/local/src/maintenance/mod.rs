@@ -9,7 +9,7 @@ mod scrub;
 pub use self::scrub::{Progress, SCRUB_FILE, reset_progress};
 pub(crate) use self::{
     compaction::{Cleaner, CleanerTeam, Pacer},
-    freeing::Freeing,
+    freeing::{Freeing, count_names},
     remover::Remover,
     retention::{DiskLimit, Eviction, Retention},
     scrub::{OtherFiles, Rounds, ScrubState, Scrubber},

@@ -26,7 +26,7 @@ use super::{Environment, LogStore, OpenError, Threads, millis};
 use crate::{
     bucket::{Downloader, RemoteFiles},
     checkpoint::{
-        BackupHold, CheckpointSchedule, CheckpointWriter, Checkpointer, DeletedLogs, GoneHandler,
+        BackupHold, CheckpointSchedule, CheckpointWriter, Checkpointer, DeletedLogs, Erasure, GoneHandler,
         MemoryTrimmer, WAL_SYNC_INTERVAL,
     },
     commit::{
@@ -339,6 +339,7 @@ impl Start<'_> {
             files: files.clone(),
             queues: store.queues.clone(),
             backup_hold: BackupHold::new(files.disk().clone(), root.join("wal")),
+            erasure: Erasure::new(options.erasure_interval, store.time.monotonic()),
             seals_all: options.sorting.seals_all(),
             clock_file,
             conditions: store.conditions.clone(),

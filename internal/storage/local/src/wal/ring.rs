@@ -8,6 +8,8 @@
 //!
 //! A sealed file leaves the ring. Under such a load, new files are only allocated, because zeros would be a second write.
 //!
+//! A reused file keeps its old records until new ones overwrite them. So the checkpointer regularly has all files erased.
+//!
 //! An empty ring can begin with a short file, so that the first record does not wait for megabytes of zeros. That file is used once.
 
 use std::{
@@ -22,6 +24,7 @@ use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, IoPermission, Rando
 use ottla_storage_files::{
     disk::{AlignedBuffer, is_full, system, write_zeros},
     wal::{FILE_LEN, FileHeader, Spare, VERSION, WalFile, path},
+    watermark::unless_full,
 };
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
@@ -78,6 +81,8 @@ struct RingState {
     /// Files that a checkpoint has freed but that readers may still use.
     freed: Vec<Arc<WalFile>>,
     spares: Vec<Spare>,
+    /// The numbers of the files that must be erased once they are spares.
+    unerased: Vec<u64>,
     /// Whether the checkpointer must prepare the short file next.
     is_short_due: bool,
     /// Whether an ordinary file was prepared since the last wait. The next one may be due already.
@@ -318,7 +323,7 @@ impl Ring {
         }
     }
 
-    /// Writes the zeros of a new file, in paced pieces unless a record waits for a file or soon will.
+    /// Writes the zeros of a new file, or only allocates it.
     fn fill(&self, file: &dyn DiskFile, len: u64) -> io::Result<()> {
         let needs_zeros =
             !self.state.lock().is_single_use || self.scheduler.commit_bytes() < APPENDED_COMMIT_MIN;
@@ -326,6 +331,11 @@ impl Ring {
         if !needs_zeros && file.as_fd().is_some_and(|file| system().allocate(file, 0, len).unwrap_or(false)) {
             return Ok(file.sync()?);
         }
+        self.write_zeros(file, 0, len)
+    }
+
+    /// Writes zeros from `at` to the end of a file of this length. The pieces are paced, unless a record waits for a file or soon will.
+    fn write_zeros(&self, file: &dyn DiskFile, mut at: u64, len: u64) -> io::Result<()> {
         let urgency = || {
             let state = self.state.lock();
             let is_awaited = len != self.file_len || state.wanted || state.disk_full;
@@ -336,7 +346,6 @@ impl Ring {
             Urgency::TimesProducers((SPARES_MAX / (state.spares.len() + 1)) as u64)
         };
         let piece_bytes = self.scheduler.piece_bytes();
-        let mut at = 0;
         while at < len && self.scheduler.pace(piece_bytes, urgency()) {
             let piece = (len - at).min(piece_bytes as u64);
             write_zeros(file, at, piece)?;
@@ -380,6 +389,43 @@ impl Ring {
             Err(NoSpace::Later) => Ok(()),
             Err(NoSpace::Failed(error)) => Err(error),
         }
+    }
+
+    /// Marks the present files for [`erase_spare`](Self::erase_spare).
+    pub(crate) fn mark_unerased(&self, may_erase: impl Fn(&dyn DiskFile) -> bool) {
+        let state = self.state.lock();
+        let used = state.live.iter().chain(&state.freed).map(|it| (it.number, it.file.clone()));
+        let files = Vec::from_iter(used.chain(state.spares.iter().map(|it| (it.number, it.file.clone()))));
+        // The WAL thread needs the lock meanwhile.
+        drop(state);
+        let marked =
+            files.into_iter().filter(|(_, file)| may_erase(&**file)).map(|(number, _)| number).collect();
+        self.state.lock().unerased = marked;
+    }
+
+    /// The sequence of the newest marked file that is in use.
+    pub(crate) fn last_unerased(&self) -> Option<u64> {
+        let state = self.state.lock();
+        state.live.iter().rfind(|file| state.unerased.contains(&file.number)).map(|file| file.header.sequence)
+    }
+
+    /// Overwrites one marked spare with zeros. Returns whether there was one.
+    pub(crate) fn erase_spare(&self) -> io::Result<bool> {
+        let mut state = self.state.lock();
+        let Some(at) = state.spares.iter().position(|it| state.unerased.contains(&it.number)) else {
+            return Ok(false);
+        };
+        let spare = state.spares.swap_remove(at);
+        state.unerased.retain(|number| *number != spare.number);
+        drop(state);
+        // The header goes first, as with a reuse. Under an intact one, a backup or a repair would take the zeros for damage.
+        let erased = write_zeros(&*spare.file, 0, BLOCK as u64)
+            .and_then(|()| self.write_zeros(&*spare.file, BLOCK as u64, spare.len));
+        let mut state = self.state.lock();
+        state.spares.push(spare);
+        self.satisfied(&mut state);
+        // A file system that copies on write needs space for the zeros. A later round marks the file again.
+        unless_full(erased).map(|_| true)
     }
 
     /// Takes the sealed files out of the ring, after a checkpoint has passed them.

@@ -10,9 +10,12 @@ mod load;
 mod planted;
 mod verify;
 
-use std::sync::{
-    Mutex,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 
 use load::{Load, load_with};
@@ -94,6 +97,13 @@ fn a_power_cut_loses_nothing_while_sealed_files_are_sorted() {
 #[test]
 fn a_power_cut_only_shortens_a_buffered_log_with_sealed_files() {
     cut_at_random(&Options { sorting: Sorting::Random, ..load::buffered() }, 1);
+}
+
+#[test]
+fn a_power_cut_loses_nothing_while_the_wal_is_erased() {
+    for options in [load::bypassing(), load::buffered(), load::sealing(Sorting::Random)] {
+        cut_at_random(&Options { erasure_interval: Duration::from_millis(20), ..options }, 1);
+    }
 }
 
 fn cut_at_random(options: &Options, full_seeds: u64) {

@@ -141,7 +141,7 @@ impl Retention {
         self.readers.times.prune(segments, &exists);
     }
 
-    /// Segments roll when their batches are written, and the batches of a quiet log can stay in the WAL for weeks. Batches
+    /// Segments roll when their batches are written, and the batches of a quiet log can stay in the WAL for a day. Batches
     /// without timestamps are written at once, because the time of that write counts for them. A postponed log needs neither.
     fn roll_if_due(&mut self, log: &Arc<LocalLog>) {
         let settings = log.settings();

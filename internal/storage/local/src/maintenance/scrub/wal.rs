@@ -1,4 +1,4 @@
-//! Verifies the WAL files that a start would read. A quiet broker can keep its records there for weeks.
+//! Verifies the WAL files that a start would read. A quiet broker can keep its records there for a day.
 //!
 //! If all records of a damaged file are also in memory or in segments, the checkpointer frees the file, and the damage is gone.
 //! If the checkpointer seals the file instead, the scrubber examines it as a sealed one.
