@@ -64,6 +64,7 @@ def group(target: Side, name: str, commits: list[TopicPartition], originals: Log
 
 def acls(target: Side, expected: list[AclBinding]) -> None:
     found = target.admin.describe_acls(AclBindingFilter("any", None, "any", None, None, "any", "any")).result()
+    found = [it for it in found if it.principal != "User:ottla-mirror-notes"]
     assert sorted(found) == sorted(expected), f"the target has the ACLs {found}"
 
 

@@ -30,6 +30,7 @@ once() { mirror run --until-equal "$@" >log 2>&1 || { grep ^problem log; false; 
 records() { $1 consume $2 --read-committed --until end "${@:3}"; }
 same() { cmp <(records from $1 -o json | sort) <(records to $1 -o json | sort) && records to $1 | wc -l; }
 commit() { $1 group reset-offsets $2 --topic t --to $3 --yes >out 2>&1 || cat out; }
+acls() { to acl list -o plain 2>err | grep -v mirror-notes | cut -f 1,5 | sort | xargs; }
 rest() { records to t -g $1 | xargs; }
 "#;
 
@@ -255,6 +256,65 @@ fn a_mirror_that_has_copied_nothing_since_its_start_notices_a_truncation() {
 }
 
 #[test]
+fn a_truncation_is_noticed_although_the_last_record_is_equal_again() {
+    let (from, to) = (Cluster::builder().topic("t", 1).start(), Cluster::builder().start());
+    let pair = Pair::new(from.bootstrap_servers(), to.bootstrap_servers());
+    from.append("t", 0, &["lost", "tick"].map(record));
+    pair.check("once", "");
+    from.truncate("t", 0, 0);
+    from.append("t", 0, &["new", "tick"].map(record));
+    pair.check("once", "problem: [..] the source has lost records.[..]\n[exit 1]");
+}
+
+#[test]
+fn another_producer_in_another_kafka_is_a_conflict() {
+    let conflict = "problem: [..] the target has a record at offset 3 that the source lacks.[..]--accept-other-producers[..]";
+    for (script, expected) in [
+        ("once; echo stranger | to produce t -q; echo 4 | from produce t -q; once", "1 2 3 stranger"),
+        (
+            "start; eventually 'mirror status'; echo stranger | to produce t -q; echo 4 | from produce t -q
+            eventually 'grep lacks log'; grep -m 1 ^problem log; kill $pid; wait $pid; trap - EXIT",
+            "1 2 3 stranger 4",
+        ),
+    ] {
+        let (from, to) = (source(&[]), Cluster::builder().start());
+        Pair::new(from.address(), to.bootstrap_servers()).check(
+            &format!(
+                "from topic create t -p 1 >out; seq 3 | from produce t -q; {script}
+                mirror status -o plain 2>out | cut -f 5; records to t | xargs
+                echo 5 | from produce t -q; once --accept-other-producers; records to t | tail -2 | xargs"
+            ),
+            &format!("{conflict}\nconflict\n{expected}\n4 5"),
+        );
+    }
+}
+
+#[test]
+fn copies_behind_the_saved_progress_are_no_conflict() {
+    let (from, to) = (Cluster::builder().topic("t", 1).start(), Cluster::builder().start());
+    let pair = Pair::new(from.bootstrap_servers(), to.bootstrap_servers());
+    from.append("t", 0, &[record("a")]);
+    pair.check("once", "");
+    for value in ["b", "c", "d"] {
+        (0..5).for_each(|_| from.append_commit_marker("t", 0));
+        from.append("t", 0, &[record(value)]);
+    }
+    // Two runs have crashed, and an old request has arrived late.
+    to.append("t", 0, &["b", "b", "c", "a"].map(record));
+    pair.check("once; grep 'source lacks' log; records to t | xargs", "a b b c a b c d");
+
+    // The source has deleted the original since.
+    let deleted = from.append("t", 0, &[record("e")]);
+    to.append("t", 0, &[record("e")]);
+    from.append("t", 0, &[record("f")]);
+    from.set_log_start("t", 0, deleted + 1);
+    pair.check(
+        "once; grep 'source lacks' log",
+        "warning: [..] at offset 8 that the source lacks. Either [..]",
+    );
+}
+
+#[test]
 fn a_topic_that_was_compacted_earlier_is_no_conflict() {
     let (from, to) = (Cluster::builder().topic("t", 1).start(), TestBroker::start(&[]));
     let pair = Pair::new(from.bootstrap_servers(), to.address());
@@ -345,7 +405,8 @@ fn an_ordinary_user_copies_what_its_permissions_allow() {
         grep -m 1 ^problem log; to topic list -o plain | cut -f 1 | xargs
         to acl add --user writer --operation alter --cluster >out; eventually "mirror status $users"
         echo 5 | from produce t -q --transactional-id x
-        ids() { mirror switch $users --quiet-for 1ms >out 2>&1; grep -i -m 1 'transactional ids' out; }
+        for command in 'switch --quiet-for 1ms' 'switch-group g'; do mirror $command $users >out 2>&1; echo $? $(grep ^ottla out); done
+        ids() { mirror switch $users --quiet-for 1ms --accept-missing-settings >out 2>&1; grep -i -m 1 'transactional ids' out; }
         ids; from acl add --user reader --operation describe --transactional-id '*' >out
         ids; to acl add --user writer --operation write --transactional-id x >out
         ids; grep 'settings of groups' out; tail -1 out"#,
@@ -357,10 +418,12 @@ problem: target: [..] topic a [..]TOPIC_AUTHORIZATION_FAILED[..]
 1
 problem: cannot copy the ACLs[..]
 a t
+7 ottla: settings of groups may be missing in the target: source: [..]
+7 ottla: settings of groups may be missing in the target: source: [..]
 warning: transactional ids cannot be copied (source: [..] Describe [..]
 warning: transactional ids cannot be copied (target: [..]TRANSACTIONAL_ID_AUTHORIZATION_FAILED[..]
 Transactional ids copied: 1
-warning: settings of groups may be missing in the target (source: [..]GROUP_AUTHORIZATION_FAILED[..]
+warning: settings of groups may be missing in the target: source: [..]GROUP_AUTHORIZATION_FAILED[..]
 The target has everything, but see the warnings above.[..]",
     );
 }
@@ -453,7 +516,6 @@ fn permissions_follow_the_source_and_grant_nothing_on_other_topics() {
     pair.check(
         "{ from acl add --user shop --operation read --topic '*' --group g; from acl add --user root --operation all --cluster
         to acl add --user own --operation read --topic x; echo secret | from user add shop; } >/dev/null
-        acls() { to acl list -o plain | cut -f 1,5 | sort | xargs; }
         start --rename t=u; eventually 'grep equal log'; acls; grep warning log
         from topic delete t --yes >out; from topic create v >out; eventually 'acls | grep v'; acls
         from acl remove --user shop --yes >out 2>&1; eventually '! acls | grep shop'; acls",
@@ -462,7 +524,103 @@ warning: passwords cannot be copied; run `ottla user add shop` for the target
 User:own x User:shop g User:shop u User:shop v
 User:own x",
     );
-    pair.check("once --no-acls; to acl list -o plain | wc -l; once; to acl list -o plain | wc -l", "1\n2");
+    pair.check(
+        "once --no-acls; acls; once; tail -1 log; once --accept-wider-access; acls",
+        "User:own x
+ottla: the mirror leaves out the permission for \"User:root\" [..] covers the target's own topic \"u\".[..]
+User:own x User:root kafka-cluster",
+    );
+}
+
+#[test]
+fn a_target_that_checks_no_permissions_gets_records_only_with_consent() {
+    let (from, to) = (source(&ACLS), TestBroker::start(&[]));
+    Pair::new(from.address(), to.address()).check(
+        "from topic create t -p 1 >out; echo secret | from produce t -q
+        mirror run >log 2>&1; echo $?; grep ^ottla log; to topic list -o json
+        once --accept-wider-access; grep ^warning log; same t
+        echo more | from produce t -q; mirror run >log 2>&1; echo $?; records to t",
+        "6\nottla: the source checks permissions, but the target does not\n[]
+warning: the source checks permissions, but the target does not\n1\n6\nsecret",
+    );
+}
+
+#[test]
+fn a_target_that_allows_everyone_gets_no_records_that_the_source_protects() {
+    let open = [ACLS[0], ACLS[1], "allow.everyone.if.no.acl.found=true"];
+    for (of_source, reason) in
+        [(&ACLS[..], "only the target has allow.everyone"), (&open[..], "the mirror leaves out")]
+    {
+        let (from, to) = (source(of_source), TestBroker::start(&open));
+        Pair::new(from.address(), to.address()).check(
+            "{ from topic create t -p 1; to topic create own; from acl add --user a --operation read --topic '*'; } >out 2>&1
+            echo secret | from produce t -q
+            mirror run >log 2>&1; echo $?; grep ^ottla log; to topic list -o plain | cut -f 1
+            once --accept-wider-access; same t",
+            &format!("6\nottla: {reason}[..]\nown\n1"),
+        );
+    }
+}
+
+#[test]
+fn apply_ignores_the_notes_and_a_mirror_back_leaves_them_out() {
+    let (_brokers, pair) = two_brokers(&ACLS);
+    pair.check(
+        "from acl add --user a --operation read --topic t >out; once
+        notes() { $1 acl list -o plain 2>err | grep mirror-notes | wc -l; }
+        to apply --export >f; grep user f; to apply f --remove-acls --check >out 2>&1; echo $?
+        (OLD=$FROM FROM=$TO; TO=$OLD; once); notes from; notes to
+        to acl remove --user ottla-mirror-notes --deny --yes >out 2>&1; notes to; acls",
+        "user = \"a\"\n0\n1\n1\n0\nUser:a t",
+    );
+}
+
+#[test]
+fn permissions_that_were_removed_while_the_mirror_was_stopped_leave_the_target() {
+    for (flags, copy) in [("", "t"), ("--rename t=u", "u")] {
+        let (_brokers, pair) = two_brokers(&ACLS);
+        pair.check(
+            &format!(
+                "{{ from topic create moved; from acl add --user gone --operation read --topic t --group g
+                from acl add --user stays --operation read --topic t; from acl add --user moved --operation read --topic moved
+                for user in lifted both; do from acl add --user $user --operation read --topic t --deny; done
+                to acl add --user both --operation read --topic {copy} --deny; to acl add --user own --operation read --topic {copy}; }} >out 2>&1
+                once {flags}; acls | wc -w
+                for user in gone 'lifted --deny' 'both --deny' moved; do from acl remove --user $user --yes; done >out 2>&1
+                once {flags} --exclude moved; acls
+                from acl remove --user stays --yes >out 2>&1; once {flags}; to acl list -o plain | cut -f 1 | sort | xargs"
+            ),
+            &format!("14\nUser:both {copy} User:moved moved User:own {copy} User:stays {copy}\nUser:both User:own"),
+        );
+    }
+}
+
+#[test]
+fn hundreds_of_permissions_leave_the_target_at_once() {
+    let (_brokers, pair) = two_brokers(&ACLS);
+    pair.check(
+        "from acl add --user a --operation read $(seq -f '--topic x%g' 600) >out; once; acls | wc -w
+        from acl remove --user a --yes 2>&1 | tail -1; once; grep ^problem log; to acl list -o json",
+        "1200\nPermissions removed: 600.\n[]",
+    );
+}
+
+#[test]
+fn permissions_that_would_grant_more_in_the_target_need_consent() {
+    let (_brokers, pair) = two_brokers(&ACLS);
+    pair.check(
+        "{ to topic create own -p 1; to group reset-offsets theirs --topic own --to 0 --yes
+        from acl add --user all --operation read --topic '*' --group '*'; from acl add --user same --operation read --topic own
+        from acl add --user o --operation read --topic o --prefixed; from acl add --user t --operation read --topic t --prefixed
+        from acl add --user net --operation read --topic t --host 10.0.0.0/8; from acl add --user no --operation read --topic '*' --deny; } >out 2>&1
+        echo a | from produce t -q; mirror run --until-equal >log 2>&1; echo $?; acls
+        start; eventually 'records to t | grep a'; grep -m 1 ^problem log
+        from acl remove --user t --yes >out 2>&1; eventually '! acls | grep User:t'; kill $pid; wait $pid; trap - EXIT
+        once --accept-wider-access; acls; once",
+        "6\nUser:no * User:t t
+problem: the mirror leaves out [..] and 4 more, because [..]--accept-wider-access
+User:all * User:all * User:net t User:no * User:o o User:same own",
+    );
 }
 
 #[test]
@@ -558,6 +716,20 @@ fn a_switch_copies_the_settings_that_a_group_lacks_in_the_target() {
         value() { to config get -g $1 -o plain | grep $name | cut -f 2; }
         mirror switch-group first 2>out; value first; mirror switch --quiet-for 1ms 2>out; value second; value tuned",
         "1\n1\n2",
+    );
+}
+
+#[test]
+fn a_switch_fails_if_the_target_refuses_the_settings_of_a_group() {
+    let (from, to) = (source(&[]), Cluster::builder().start());
+    Pair::new(from.address(), to.bootstrap_servers()).check(
+        "from topic create t -p 1 >out; echo a | from produce t -q; commit from g 1; once
+        from config set -g g streams.num.standby.replicas=1 >out
+        for command in 'switch --quiet-for 1ms' 'switch-group g' 'run --until-equal'; do
+            mirror $command >out 2>&1 || grep -o '^ottla: settings of groups' out
+            mirror $command --accept-missing-settings >out 2>&1 && grep -o '^warning: settings of groups' out
+        done | sort | uniq -c | xargs",
+        "3 ottla: settings of groups 3 warning: settings of groups",
     );
 }
 

@@ -76,7 +76,7 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
     Ok(())
 }
 
-/// The same for a target with other offsets: the last record before the mirror's position must be the last one that it has
+/// The same for a target with other offsets: the last records before the mirror's position must be the last ones that it has
 /// copied. Otherwise the source was truncated, and has grown again.
 pub async fn last_renumbered(mirror: &Mirror, all: &mut Progresses) -> Result {
     let (mut sources, mut targets) = (SortedMap::new(), SortedMap::new());
@@ -109,6 +109,13 @@ fn is_replaced(
     target: &SortedMap<i64, Digest>,
 ) -> bool {
     let end = progress.map.end();
+    let differs = |back: i64| {
+        let pair = source.get(&(end.source - back)).zip(target.get(&(end.target - back)));
+        pair.is_some_and(|(original, copy)| original.hash != copy.hash)
+    };
+    if (1..=progress.map.linear_end().min(OFFSETS)).any(differs) {
+        return true;
+    }
     let Some(((&offset, original), copy)) = source.last_key_value().zip(target.get(&(end.target - 1))) else {
         return false;
     };
@@ -153,13 +160,18 @@ struct Digest {
     is_entry: bool,
 }
 
-fn digest(record: &Record) -> Digest {
+/// The hash of a record's key, value and headers.
+pub fn content_hash(record: &Record) -> u64 {
     let mut hasher = DefaultHasher::new();
     (record.key(), record.value()).hash(&mut hasher);
     record.headers().for_each(|it| (it.name, it.value).hash(&mut hasher));
+    hasher.finish()
+}
+
+fn digest(record: &Record) -> Digest {
     Digest {
         timestamp: record.timestamp(),
-        hash: hasher.finish(),
+        hash: content_hash(record),
         is_entry: record.key().is_some() && record.value().is_some(),
     }
 }

@@ -83,6 +83,7 @@ pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiv
         window: Window::default(),
         unsaved: SortedSet::new(),
         out_of_range: SortedSet::new(),
+        overtaken: SortedSet::new(),
         renewed: Instant::now(),
     };
     let mut saves = interval(if mirror.keeps_offsets { SAVE_INTERVAL_WITH_OFFSETS } else { SAVE_INTERVAL });
@@ -113,6 +114,8 @@ struct Copier<'a> {
     unsaved: SortedSet<Partition>,
     /// The partitions that have stopped because the source no longer has their position.
     out_of_range: SortedSet<Partition>,
+    /// The partitions whose last write has landed behind unknown records.
+    overtaken: SortedSet<Partition>,
     renewed: Instant,
 }
 
@@ -139,11 +142,13 @@ impl Copier<'_> {
                 }
                 // The source may soon have other records at these offsets. Then only the commit tells.
                 if was_out_of_range && known.position() > progress.source.start {
-                    progress.conflict = Some(SOURCE_HAS_LOST.into());
+                    (progress.conflict, progress.has_stranger) = (Some(SOURCE_HAS_LOST.into()), false);
                     self.unsaved.insert(partition.clone());
                 }
             }
-            if progress.conflict.is_none() {
+            if progress.conflict.is_some() {
+                self.overtaken.remove(&partition);
+            } else {
                 // The consumer notices a truncation only after it has read a batch, which tells it a leader epoch.
                 starts.push((partition.clone(), (progress.position() - 1).max(progress.source.start)));
                 self.unsaved.insert(partition.clone());
@@ -262,12 +267,27 @@ impl Copier<'_> {
             let Some(progress) = progresses.get_mut(&partition) else { continue };
             self.unsaved.insert(partition.clone());
             let (copy, end) = (progress.topic.copy_of(partition.1), progress.map.end());
+            let known_end = match (mirror.keeps_offsets, mirror.consent.accept_other_producers) {
+                (true, _) => end.target,
+                (false, false) => end.target.max(progress.target.end),
+                (false, true) => i64::MAX,
+            };
             match results
                 .as_mut()
                 .map_err(|error| error.clone())
                 .and_then(|all| all.remove(&copy).unwrap_or(Ok(end.target)))
             {
-                Ok(offset) if offset == end.target || (offset > end.target && !mirror.keeps_offsets) => {
+                // Unknown records lie before this write. `run` finds out whether they are copies, unless it has just done so.
+                Ok(offset) if offset > known_end && !mirror.keeps_offsets => {
+                    if !self.overtaken.insert(partition.clone()) {
+                        progress.meet_stranger(format!("another producer has written at offset {known_end}"));
+                    }
+                    self.stop(&partition);
+                }
+                Ok(offset) if (end.target..=known_end).contains(&offset) => {
+                    if write.batches > 0 {
+                        self.overtaken.remove(&partition);
+                    }
                     progress.map.advance(write.source_end, offset, write.offsets);
                     copied.records.update(|it| it + write.records);
                     copied.bytes.update(|it| it + request.get(&copy).map_or(0, |bytes| bytes.len() as u64));

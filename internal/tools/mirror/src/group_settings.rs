@@ -1,4 +1,4 @@
-//! Copies the settings that Kafka 4 keeps for single groups. A setting that cannot be copied stops no switch.
+//! Copies the settings that Kafka 4 keeps for single groups.
 
 use ottla_cli_base::failure::{Exit, Failure, Result};
 use ottla_client::{
@@ -21,8 +21,16 @@ pub type OwnSettings = SortedMap<String, String>;
 pub struct CopiedSettings(SortedMap<String, OwnSettings>);
 
 impl CopiedSettings {
-    /// `groups` must be sorted. Fails only if the target cannot be reached.
-    pub async fn copy(&mut self, mirror: &Mirror, groups: &[&str]) -> Result {
+    /// Copies the changes since the last call. `groups` must be sorted. Fails only if the target cannot be reached.
+    pub async fn follow(&mut self, mirror: &Mirror, groups: &[&str]) -> Result {
+        if let Some(refusal) = self.copy(mirror, groups).await? {
+            mirror.notes.warn(refusal.message);
+        }
+        Ok(())
+    }
+
+    /// Returns the first refusal. It does not affect the other groups.
+    async fn copy(&mut self, mirror: &Mirror, groups: &[&str]) -> Result<Option<Failure>> {
         self.0.retain(|group, _| groups.binary_search(&&**group).is_ok());
         let mut refusal = None;
         for groups in groups.chunks(OBJECTS_PER_REQUEST) {
@@ -35,27 +43,24 @@ impl CopiedSettings {
                 refusal = refusal.or(match described {
                     Ok(described) => match self.copy_one(mirror, group, described).await.map_err(in_target) {
                         Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
-                        copied => copied.err(),
+                        Err(failure) => Some(failure),
+                        Ok(refusal) => refusal.map(|it| in_target(it).within(&format!("group {group}"))),
                     },
                     Err(error) => of_source(error),
                 });
             }
         }
-        if let Some(failure) = refusal {
-            mirror
-                .notes
-                .warn(format!("settings of groups may be missing in the target ({})", failure.message));
-        }
-        Ok(())
+        Ok(refusal.map(|it| it.within("settings of groups may be missing in the target")))
     }
 
     /// The group may have moved earlier, so its own settings in the target stay, unless this mirror has copied them.
+    /// Returns the refusal of a single setting.
     async fn copy_one(
         &mut self,
         mirror: &Mirror,
         group: &str,
         described: ConfigDescription,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Error>, Error> {
         let mut wanted = own_settings(described);
         if let Some(topic) = wanted.get_mut(DEAD_LETTERS_TOPIC).filter(|it| !it.is_empty())
             && let Some(copy) = mirror.selection.target_of(topic)
@@ -64,8 +69,9 @@ impl CopiedSettings {
         }
         let earlier = self.0.entry(group.into()).or_default();
         if wanted == *earlier {
-            return Ok(());
+            return Ok(None);
         }
+        let mut refusal = None;
         for (resource, current) in
             mirror.target.admin().describe_configs([ConfigResource::group(group)]).await?
         {
@@ -79,11 +85,22 @@ impl CopiedSettings {
                     mirror.notes.warn(format!("group {group} keeps another value of {name} in the target"));
                 }
             }
-            settings::apply(mirror, &resource, changes).await?;
+            refusal = settings::apply_accepted(mirror, &resource, changes).await?;
         }
         *earlier = wanted;
-        Ok(())
+        Ok(refusal)
     }
+}
+
+/// Copies the settings of groups that move. Without them, a share group could drop its failed jobs.
+pub async fn switch(mirror: &Mirror, groups: &[&str]) -> Result {
+    let Some(refusal) = CopiedSettings::default().copy(mirror, groups).await? else { return Ok(()) };
+    if !mirror.consent.accept_missing_settings {
+        return Err(refusal
+            .hint("Remove the cause, or switch without these settings: add --accept-missing-settings."));
+    }
+    mirror.notes.warn(refusal.message);
+    Ok(())
 }
 
 /// `None` if the source is too old to have such settings.

@@ -28,7 +28,8 @@ pub fn warn_of_topic(mirror: &Mirror, topic: &str, settings: &ConfigDescription)
     }
     if let Some(view) = value(ORDER_VIEW) {
         mirror.notes.warn(format!(
-            "{topic}: {ORDER_VIEW} is not copied; records that producers write in the target will not appear in {view}"
+            "{topic}: {ORDER_VIEW} is not copied; records that producers write in the target will not appear in {view}, \
+             and readers of {view} need no permission for {topic} there"
         ));
     }
 }

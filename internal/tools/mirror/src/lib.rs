@@ -5,10 +5,11 @@
 //! | `run`, `switch` | the commands |
 //! | `mirror`, `topic`, `partition` | the types that the other modules share |
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
-//! | `progress`, `offset_map`, `compare`, `conflicts` | how far a partition is copied, and whether it is a copy |
+//! | `progress`, `offset_map`, `compare`, `strangers`, `conflicts` | how far a partition is copied, and whether it is a copy |
 //! | `copier`, `pack` | the records |
 //! | `groups`, `share_groups`, `group_settings` | the offsets and settings of groups |
-//! | `permissions`, `transactions` | ACLs and users; transactional ids |
+//! | `permissions`, `acl_notes`, `wider_access` | ACLs and users |
+//! | `transactions` | transactional ids |
 //! | `left_behind` | warnings about the features that are not copied |
 //! | `undelete` | the copy of one topic for `ottla storage undelete` |
 //!
@@ -16,6 +17,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
+mod acl_notes;
 #[doc(hidden)]
 pub mod commit_text;
 mod compare;
@@ -38,11 +40,13 @@ mod run;
 mod selection;
 mod settings;
 mod share_groups;
+mod strangers;
 mod switch;
 mod topic;
 mod topics;
 mod transactions;
 pub mod undelete;
+mod wider_access;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -58,7 +62,7 @@ use ottla_lean::boxed;
 
 pub use self::selection::OF_BROKERS;
 use self::{notes::Notes, selection::Selection};
-use crate::mirror::{Mirror, in_source, in_target};
+use crate::mirror::{Consent, Mirror, in_source, in_target};
 
 /// The flags of `ottla mirror`.
 #[derive(Debug, clap::Args)]
@@ -69,6 +73,8 @@ pub struct Flags {
     clusters: Clusters,
     #[command(flatten)]
     selection: Selection,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -140,7 +146,7 @@ impl Flags {
 /// Runs the command. `context` is that of the source.
 #[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
-    let Flags { command, clusters: it, selection } = flags;
+    let Flags { command, clusters: it, selection, consent } = flags;
     let of_target =
         Context::new(&Options::one_of_two(it.to, it.to_profile, it.to_properties, it.timeout, it.output))?;
     for (side, flag) in [(context, "--from"), (&of_target, "--to")] {
@@ -160,6 +166,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         source,
         target,
         selection,
+        consent,
         notes: Notes::default(),
         timeout: context.timeout(),
     };

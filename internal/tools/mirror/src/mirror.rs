@@ -21,9 +21,25 @@ pub(crate) struct Mirror {
     /// Whether the records for the target would appear in the source.
     pub(crate) writes_to_source: bool,
     pub(crate) selection: Selection,
+    pub(crate) consent: Consent,
     pub(crate) notes: Notes,
     /// The time limit of one call.
     pub(crate) timeout: Duration,
+}
+
+/// The flags that overcome a refusal.
+#[derive(Debug, Default, clap::Args)]
+#[command(next_help_heading = "Risks")]
+pub(crate) struct Consent {
+    /// Copy records and ACLs even if clients can then do more in the target than in the source
+    #[arg(long, global = true)]
+    pub(crate) accept_wider_access: bool,
+    /// Switch even if the settings of a group cannot be copied
+    #[arg(long, global = true)]
+    pub(crate) accept_missing_settings: bool,
+    /// Copy even if other producers write to the copies. A group that moves can skip their records. Not for Ottla as the target
+    #[arg(long, global = true)]
+    pub(crate) accept_other_producers: bool,
 }
 
 pub(crate) fn in_source(error: impl Into<Failure>) -> Failure {

@@ -54,6 +54,14 @@ impl OffsetMap {
         self.0[self.0.len() - 1]
     }
 
+    /// How many offsets before the end have exactly one offset each in the target.
+    pub fn linear_end(&self) -> i64 {
+        match self.0[..] {
+            [.., before, end] if end.before == Section::Linear => end.source - before.source,
+            _ => 0,
+        }
+    }
+
     /// Notes that the records up to `source_end` have got `count` offsets from `target` on.
     pub fn advance(&mut self, source_end: i64, target: i64, count: i64) {
         let end = self.end();

@@ -40,6 +40,8 @@ pub struct Progress {
     pub saved_end: i64,
     /// Why the target is no copy of the source. The mirror does not write to such a partition.
     pub conflict: Option<String>,
+    /// Whether the conflict is a record of another producer. The user can accept that, so the commit keeps the progress.
+    pub has_stranger: bool,
 }
 
 impl Progress {
@@ -53,10 +55,16 @@ impl Progress {
         if self.position() >= end { 0 } else { (end - self.position().max(self.source.start)).max(1) }
     }
 
+    /// Stops at a record that the mirror has not written, in a target that assigns its own offsets.
+    pub fn meet_stranger(&mut self, conflict: String) {
+        (self.conflict, self.has_stranger) = (Some(conflict), true);
+    }
+
     /// The conflict as a message.
     pub fn explain_conflict(&self, partition: &Partition) -> Option<String> {
+        let flags = if self.has_stranger { "--accept-other-producers, --exclude" } else { "--exclude" };
         Some(format!(
-            "{} is not copied, because {}. If topic {} is in use in the target, use --exclude or --rename. Otherwise delete it there",
+            "{} is not copied, because {}. If topic {} is in use in the target, use {flags} or --rename. Otherwise delete it there",
             read::name(partition),
             self.conflict.as_ref()?,
             self.topic.target.name
@@ -77,8 +85,8 @@ impl Progress {
     /// The commit that stores it.
     pub fn to_commit(&self) -> Commit {
         let outcome = match &self.conflict {
-            Some(conflict) => Outcome::Conflict(conflict),
-            None => Outcome::Copied { missed: self.missed, map: self.map.clone() },
+            Some(conflict) if !self.has_stranger => Outcome::Conflict(conflict),
+            _ => Outcome::Copied { missed: self.missed, map: self.map.clone() },
         };
         let metadata = commit_text::write(&source_id(&self.topic), &outcome);
         Commit { offset: self.map.end().target, metadata }

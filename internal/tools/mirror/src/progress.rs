@@ -20,6 +20,7 @@ use crate::{
     read::{self, Edge},
     selection::OWN_GROUP,
     settings::is_set,
+    strangers,
     topic::Topics,
 };
 
@@ -54,6 +55,7 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
             is_resumed: false,
             saved_end: 0,
             conflict: None,
+            has_stranger: false,
         };
         let conflict = progress.restore(commits.get(copy), mirror.keeps_offsets).err();
         progress.conflict = unfit.get(&*copy.0).copied().or(conflict).map(String::from);
@@ -63,6 +65,9 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
         compare::last_records(mirror, &mut all).await?;
     } else {
         compare::last_renumbered(mirror, &mut all).await?;
+        if !mirror.consent.accept_other_producers {
+            strangers::find(mirror, &mut all).await?;
+        }
     }
     Ok(all)
 }

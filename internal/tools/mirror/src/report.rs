@@ -2,7 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_cli_base::{failure::Result, lookup::Partition, table::Format, terminal};
+use ottla_cli_base::{
+    failure::{Failure, Result},
+    lookup::Partition,
+    table::Format,
+    terminal,
+};
 use serde_json::json;
 
 use crate::copier::Copied;
@@ -27,6 +32,8 @@ pub struct Summary {
     /// Those of them that have a conflict.
     pub conflicts: usize,
     pub problems: u64,
+    /// Why the mirror must end.
+    pub refusal: Option<Failure>,
 }
 
 impl Summary {

@@ -23,7 +23,7 @@ use crate::{
     left_behind,
     mirror::{Mirror, in_source},
     partition::Progresses,
-    permissions::{self, CopiedAcls},
+    permissions::{self, CopiedAcls, Outcome},
     progress,
     read::{self, Edge},
     report::{Reporter, Summary},
@@ -111,6 +111,9 @@ impl Rounds<'_> {
         while !self.assignments.is_closed() {
             let start = Instant::now();
             let mut summary = notes.check(self.round().await).unwrap_or_default();
+            if let Some(refusal) = summary.refusal {
+                return Err(refusal);
+            }
             summary.problems = notes.take_problem_count();
             reporter.report(&summary, self.copied)?;
             if let Some(partition) = summary.held_back.as_ref().filter(|_| self.flags.until_equal) {
@@ -145,10 +148,17 @@ impl Rounds<'_> {
         self.conflicts.add(&self.copied.progresses.borrow());
         let (topics, unknown_topics) = topics::find_and_count_failures(mirror).await?;
         let mut admitted = self.conflicts.admit(mirror, &topics, &self.ready).await?;
-        if !self.flags.no_acls
-            && mirror.notes.check_one(self.acls.copy(mirror, &topics, &admitted).await)?.is_none()
-        {
-            self.hold_back_new(&mut admitted).await?;
+        if !self.flags.no_acls {
+            match mirror.notes.check_one(self.acls.copy(mirror, &topics, &admitted).await)? {
+                Some(Outcome::Copied) => {}
+                Some(Outcome::Withheld(reason)) if !self.flags.until_equal => {
+                    mirror.notes.problem(&reason.message)
+                }
+                Some(Outcome::Withheld(reason) | Outcome::Unprotected(reason)) => {
+                    return Ok(Summary { refusal: Some(reason), ..Summary::default() });
+                }
+                None => self.hold_back_new(&mut admitted).await?,
+            }
         }
         if topics::create(mirror, &admitted, self.flags.replication_factor).await? {
             admitted = topics::find(mirror)
@@ -175,6 +185,7 @@ impl Rounds<'_> {
             stopped: partitions.saturating_sub(self.copied.running.borrow().len()),
             conflicts: self.conflicts.partitions(),
             problems: 0,
+            refusal: None,
         })
     }
 
@@ -237,7 +248,7 @@ impl Rounds<'_> {
         }
         // After a failover without a switch, a share group without its settings would drop its failed jobs.
         let shares = Vec::from_iter(found.iter().filter(|(_, it)| it.is_share).map(|(id, _)| &**id));
-        self.share_settings.copy(self.mirror, &shares).await?;
+        self.share_settings.follow(self.mirror, &shares).await?;
         groups::copy_all(self.mirror, found, progresses, &mut self.groups, Occasion::Following).await
     }
 }

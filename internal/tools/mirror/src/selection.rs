@@ -55,6 +55,11 @@ impl Selection {
         group != OWN_GROUP && is_selected(group, &self.groups, &self.exclude_groups)
     }
 
+    /// The names in `--rename`.
+    pub fn new_names(&self) -> String {
+        Vec::from_iter(self.rename.iter().map(|(_, name)| &**name)).join(" ")
+    }
+
     /// Whether the whole cluster moves: no pattern chooses topics, and they keep their names.
     pub fn is_whole_cluster(&self) -> bool {
         self.topics.is_empty() && self.rename.is_empty()

@@ -164,22 +164,33 @@ pub async fn apply(
     resource: &ConfigResource,
     changes: Vec<Change<'_>>,
 ) -> Result<(), Error> {
+    apply_accepted(mirror, resource, changes).await.map(drop)
+}
+
+/// Like [`apply`], but it also returns the first refusal of a single setting.
+pub async fn apply_accepted(
+    mirror: &Mirror,
+    resource: &ConfigResource,
+    changes: Vec<Change<'_>>,
+) -> Result<Option<Error>, Error> {
     let is_refusal = |error: &Error| matches!(error.code_name(), Some("INVALID_CONFIG" | "POLICY_VIOLATION"));
     match alter(mirror, resource, &changes).await {
         Err(error) if is_refusal(&error) => {}
-        result => return result,
+        result => return result.map(|()| None),
     }
     let (required, others): (Vec<_>, _) = changes.into_iter().partition(|(name, _)| REQUIRED.contains(name));
     alter(mirror, resource, &required).await?;
+    let mut refusal = None;
     for change in others {
         match alter(mirror, resource, &[change]).await {
             Err(error) if is_refusal(&error) => {
-                mirror.notes.warn(format!("{} is not copied: {error}", change.0))
+                mirror.notes.warn(format!("{} is not copied: {error}", change.0));
+                refusal.get_or_insert(error);
             }
             result => result?,
         }
     }
-    Ok(())
+    Ok(refusal)
 }
 
 /// Sends one request. The target makes all of its changes or none.

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::{
-    group_settings::CopiedSettings,
+    group_settings,
     groups::{self, CopiedOffsets, Occasion, Offsets},
     left_behind,
     mirror::{Mirror, in_source},
@@ -108,7 +108,7 @@ pub async fn finish(
     progresses: &Progresses,
     groups: SortedMap<String, Offsets>,
 ) -> Result {
-    CopiedSettings::default().copy(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
+    group_settings::switch(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
     groups::copy_all(mirror, groups, progresses, &mut SortedMap::new(), Occasion::Switch).await?;
     settings::copy(mirror, topics, &Topics::new(), true).await?;
     without_problems(mirror)?;
@@ -135,7 +135,7 @@ async fn try_group(mirror: &Mirror, group: &str) -> Result {
     for (partition, commit) in &commits {
         has_reached(mirror, &progresses, partition, commit.offset).await?;
     }
-    CopiedSettings::default().copy(mirror, &[group]).await?;
+    group_settings::switch(mirror, &[group]).await?;
     let offsets = Offsets { is_share, commits };
     groups::copy(mirror, group, offsets, &progresses, &mut CopiedOffsets::default(), Occasion::SwitchOfGroup)
         .await

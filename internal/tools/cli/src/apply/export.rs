@@ -1,5 +1,6 @@
 //! `ottla apply --export`. The text is sorted and has no times or ids, so equal clusters give equal files.
 
+use ottla_cli_base::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
     Admin, Error, ErrorKind,
     admin::{
@@ -127,7 +128,8 @@ async fn users(admin: &Admin) -> Result<Vec<String>> {
 
 async fn acls(admin: &Admin) -> Result<Vec<String>> {
     let mut sections = SortedMap::<_, SortedSet<AclOperation>>::new();
-    for stored in if_supported(admin.describe_acls(AclFilter::all()).await)? {
+    let all = if_supported(admin.describe_acls(AclFilter::all()).await)?;
+    for stored in all.into_iter().filter(|it| it.principal != MIRROR_NOTES) {
         let Some(acl) = acl::as_added(&stored) else {
             note(&format!(
                 "warning: the file cannot express this ACL, and omits it: {}.",

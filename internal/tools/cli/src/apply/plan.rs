@@ -1,6 +1,7 @@
 //! Compares a file with a cluster. It changes nothing, and asks only about the kinds of object that the file has.
 
 use futures_util::{StreamExt, stream};
+use ottla_cli_base::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
     Admin, ErrorKind, KafkaBuilder,
     admin::{
@@ -314,7 +315,7 @@ impl Planner<'_> {
             // No file could keep such an ACL, so its absence is no request to remove it.
             let Some(acl) = acl::as_added(&stored) else { continue };
             missing.remove(&acl);
-            if !wanted.contains_key(&acl) {
+            if !wanted.contains_key(&acl) && acl.principal != MIRROR_NOTES {
                 let (_, stage) = stages(&acl);
                 extra.entry(stage).or_default().push(stored);
             }

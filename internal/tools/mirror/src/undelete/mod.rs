@@ -43,7 +43,7 @@ use self::{
 };
 use crate::{
     connect,
-    mirror::{Mirror, in_source},
+    mirror::{Consent, Mirror, in_source},
     notes::Notes,
     selection::{OWN_GROUP, Selection},
     topics,
@@ -168,6 +168,7 @@ impl<'a> Destination<'a> {
             is_one_cluster: false,
             writes_to_source: false,
             selection: Selection::default(),
+            consent: Consent::default(),
             notes: Notes::default(),
             timeout: context.timeout(),
         };
