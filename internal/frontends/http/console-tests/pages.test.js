@@ -114,6 +114,54 @@ scenario("a reset that fails needs a new preview", async (user) => {
   user.expectedErrors(/404/);
 });
 
+scenario("a reset keeps to its preview if the coordinator is older, and says where it has stopped", async (user) => {
+  await broker.api("topics", { name: "older", partitions: 2 });
+  const send = () =>
+    broker.api("topics/older/records", { records: [0, 1].map((partition) => ({ partition, value: "a" })) });
+  const offsets = async () =>
+    (await broker.api("groups/older/offsets")).items.map((/** @type {{offset: number}} */ it) => it.offset);
+  await broker.api("groups/older/offsets", { topic: "older", to: "earliest" });
+  await send();
+  let refused = /"offsets"/;
+  await user.page.setRequestInterception(true);
+  user.page.on("request", (request) =>
+    refused.test(request.postData() ?? "")
+      ? request.respond({ status: 400, body: '{"error":"no"}' })
+      : request.continue(),
+  );
+  await user.opens("groups/older");
+  await user.clicks("Reset offsets");
+  await user.fills({ "Move to": "latest" });
+  await user.clicks("Preview");
+  await user.sees("older 1 0 1 skips 1");
+  await send();
+  await user.clicks("Reset");
+  await user.sees("The broker has reset the offsets of 2 partitions.");
+  assert.deepEqual(await offsets(), [1, 1]);
+
+  refused = /"offsets"|"partition":1/;
+  await user.clicks("Close", "Reset offsets", "Preview");
+  await user.sees("older 1 1 0 reads 1 again");
+  await user.clicks("Reset");
+  await user.sees("The reset has stopped after 1 of 2 partitions.");
+  assert.deepEqual(await offsets(), [0, 1]);
+  user.expectedErrors(/400/);
+});
+
+scenario("a reset may have more offsets than one request can carry", async (user) => {
+  const names = Array.from({ length: 270 }, (_, at) => `wide-${at}-`.padEnd(249, "x"));
+  for (const name of names) {
+    await broker.api("topics", { name, partitions: 1 });
+    await broker.api("groups/wide/offsets", { topic: name, to: "earliest" });
+  }
+  await user.opens("groups/wide");
+  await user.clicks("Reset offsets", "Preview");
+  await user.sees("Preview for 270 partitions.");
+  await user.clicks("Reset");
+  await user.sees("The broker has reset the offsets of 270 partitions.");
+  for (const name of names) await fetch(`${broker.url}/api/v1/topics/${name}`, { method: "DELETE" });
+});
+
 scenario("a topic is created, changed and deleted", async (user) => {
   await user.opens("topics");
   await user.clicks("Create topic");

@@ -1,6 +1,6 @@
 // The dialog that moves a group's offsets. It only sets the offsets that its preview has shown.
 
-import { call, path, withQuery } from "../lib/api.js";
+import { call, explain, path, withQuery } from "../lib/api.js";
 import { count, plural } from "../lib/format.js";
 import { refresh, usePoll } from "../lib/poll.js";
 import { h, html, useId, useLayoutEffect, useRef, useState } from "../lib/preact.js";
@@ -13,6 +13,8 @@ import { Table } from "../widgets/table.js";
 export const ENDS = { earliest: "The beginning: read all messages", latest: "The end: read only new messages" };
 const TARGETS = { ...ENDS, time: "A time", offset: "An offset", shift: "Some messages forward or back" };
 const ROWS_MAX = 500;
+/** The broker accepts a body of 64 KiB. */
+const TARGET_LENGTH_MAX = 60_000;
 
 /** @type {import("../widgets/table.js").Layout<OffsetChange>} */
 const CHANGES = {
@@ -27,6 +29,11 @@ const CHANGES = {
   ],
 };
 
+/**
+ * @typedef {{to: unknown, topic?: string, partition?: number, dry_run?: boolean}} ResetFields
+ * @typedef {(fields: ResetFields) => Promise<OffsetChange[]>} SendReset
+ */
+
 /** @param {{group: string}} props */
 export function ResetOffsets({ group }) {
   const { values, bind } = useFields({ to: "earliest", time: "", offset: "", shift: "", topic: "", partition: "" });
@@ -34,19 +41,19 @@ export function ResetOffsets({ group }) {
   const [result, setResult] = useState(/** @type {OffsetChange[] | null} */ (null));
   const changes = preview?.of === values ? preview.changes : null;
   const { to, topic, partition } = values;
-  /** @param {{to: unknown, dry_run?: boolean}} target */
-  async function request(target) {
+  /** @type {SendReset} */
+  async function request(fields) {
     /** @type {{changes: OffsetChange[]}} */
     const answer = await call("POST", path`groups/${group}/offsets`, {
       topic: topic || undefined,
       partition: partition ? Number(partition) : undefined,
-      ...target,
+      ...fields,
     });
     return answer.changes;
   }
   const reset = useAction(async () => {
     // A request without an answer may have moved the offsets, so another attempt needs a new preview.
-    setResult(await request({ to: exactly(changes ?? []) }).finally(() => setPreview(null)));
+    setResult(await apply(changes ?? [], request).finally(() => setPreview(null)));
     refresh();
   });
   const dryRun = useAction(async () => {
@@ -85,6 +92,46 @@ export function ResetOffsets({ group }) {
           onClick=${reset.run}>Reset</button>
       </div>
     </form>`;
+}
+
+/**
+ * Sets the offsets of a preview, with one request if possible. Returns the broker's answers.
+ * @param {OffsetChange[]} changes
+ * @param {SendReset} request
+ */
+async function apply(changes, request) {
+  /** @type {OffsetChange[]} */
+  const done = [];
+  try {
+    for (const part of inParts(changes)) {
+      try {
+        done.push(...(await request({ to: exactly(part) })));
+      } catch (error) {
+        if (!(error instanceof Error && error.cause === 400)) throw error;
+        // A coordinator that is older than 0.6 takes only one offset in a request.
+        for (const { topic, partition, new: offset } of part) {
+          done.push(...(await request({ topic, partition, to: { offset } })));
+        }
+      }
+    }
+  } catch (error) {
+    if (!done.length) throw error;
+    throw new Error(
+      `The reset has stopped after ${count(done.length)} of ${count(changes.length)} partitions. ${explain(error)}`,
+    );
+  }
+  return done;
+}
+
+/**
+ * Splits the changes until each part fits into a request.
+ * @param {OffsetChange[]} changes
+ * @returns {OffsetChange[][]}
+ */
+function inParts(changes) {
+  if (JSON.stringify(exactly(changes)).length <= TARGET_LENGTH_MAX) return [changes];
+  const middle = Math.floor(changes.length / 2);
+  return [changes.slice(0, middle), changes.slice(middle)].flatMap(inParts);
 }
 
 /**
