@@ -13,6 +13,9 @@ use crate::{Broker, Topic, Topics, groups::GroupError, is_internal, queues::Prog
 /// How many offsets are read from the store at a time.
 const PAGE: usize = 1000;
 
+/// How many batches are read to find an unread record. Transactions leave markers, and a repair leaves empty batches too.
+const SEARCHED_BATCHES_MAX: usize = 16;
+
 /// A committed offset or the start of a share group, and the end of its partition.
 pub struct Position {
     pub topic: Arc<str>,
@@ -103,23 +106,24 @@ impl Position {
     }
 }
 
-/// The time of the next batch, from its header. A marker at the end is nothing that a group could read.
-/// The time is negative if there is none. `None` if the log cannot be read.
+/// The time of the next batch with records for a group, from its header. The time is negative if there is none.
+/// `None` if the log cannot be read, or if too many markers and empty batches come first.
 pub async fn first_unread_time(log: &Arc<dyn Log>, offset: Offset) -> Option<TimestampMs> {
     let mut offset = offset.max(log.bounds().log_start);
-    // Consumers of transactions usually commit the offset of a marker.
-    for _ in 0..2 {
+    for _ in 0..SEARCHED_BATCHES_MAX {
         if offset >= log.bounds().high_watermark {
-            break;
+            return Some(TimestampMs::NONE);
         }
         let read = log.read_now_or_later(ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
-        let Ok(header) = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?) else { break };
-        if !header.is_control() && header.max_timestamp.0 >= 0 {
+        let Ok(header) = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?) else {
+            return Some(TimestampMs::NONE);
+        };
+        if !header.is_control() && header.record_count > 0 {
             return Some(header.max_timestamp);
         }
         offset = header.next_offset();
     }
-    Some(TimestampMs::NONE)
+    None
 }
 
 /// The current offsets of a group. Those of a topic follow each other.
@@ -163,4 +167,41 @@ pub async fn oldest_ms<'a>(
     };
     let ages = look_up_all(broker.capabilities(), positions.filter(|it| it.lag() != Some(0)).map(&age)).await;
     ages.into_iter().try_fold(0, |oldest: i64, age| Some(oldest.max(age?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::repeat_n;
+
+    use ottla_records::{
+        BatchBuilder, LogId, NewRecord,
+        copied::{gap, gap_marker},
+    };
+    use ottla_storage::{LogSettings, Produced, Stamp, Storage};
+    use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn markers_and_the_gap_of_a_repair_hide_no_unread_record() {
+        let none = TimestampMs::NONE;
+        let mut builder = BatchBuilder::new();
+        builder.push(&NewRecord { timestamp: TimestampMs(7), ..NewRecord::default() }).unwrap();
+        let record = builder.build().unwrap();
+        let cases = [(1, 1, Some(TimestampMs(7))), (1, 0, Some(none)), (SEARCHED_BATCHES_MAX, 1, None)];
+        for (markers, records, expected) in cases {
+            let storage = MemoryStorage::new(MemoryOptions::default());
+            let log = storage.open_log(LogId(1), LogSettings::default());
+            let batches = [gap(Offset::ZERO, 1000, none)]
+                .into_iter()
+                .chain(repeat_n(gap_marker(Offset::ZERO, none), markers))
+                .chain(repeat_n(record.clone(), records));
+            for bytes in batches {
+                let header = BatchHeader::parse(&bytes).unwrap();
+                let batch = Produced { bytes, header, stamp: Stamp::Keep, order_view: None };
+                storage.append_marker(log.clone(), batch).await.unwrap();
+            }
+            assert_eq!(first_unread_time(&log, Offset::ZERO).await, expected, "{markers} {records}");
+        }
+    }
 }
