@@ -68,11 +68,9 @@ impl WritableDb {
         Self::open_in_place(path)
     }
 
-    /// The copy gets new trailers, so it would hide an outdated page.
+    /// The copy gets new trailers, so it would hide an outdated page. Only the ledger counts the commits of this start too.
     fn verified_copy(&self, path: &Path) -> Option<Replacement> {
-        let snapshot = self.db.unchecked_transaction().ok()?;
-        let commits = pages::verify(&snapshot, path, self.mark.found(), Depth::Full).ok()??.commits();
-        snapshot.commit().ok()?;
+        let commits = self.ledger.as_ref()?.lock().verified_commits()?;
         Replacement::write(&self.db, path, commits + 1).ok()
     }
 

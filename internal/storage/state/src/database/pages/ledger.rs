@@ -43,6 +43,11 @@ impl Ledger {
         self.head.commit
     }
 
+    /// Like [`commits`](Self::commits), but `None` unless the sum proves that no page is outdated.
+    pub(crate) fn verified_commits(&self) -> Option<u64> {
+        (!self.pages.contains(&UNKNOWN) && !self.has_wrong_sum()).then_some(self.head.commit)
+    }
+
     /// The database file has all commits up to this number, and the journal has only later ones.
     pub(super) fn copied(&self) -> u64 {
         self.copied

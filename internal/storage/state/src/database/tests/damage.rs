@@ -209,6 +209,39 @@ fn a_damaged_last_commit_is_noticed() {
     }
 }
 
+/// The start makes two commits before it shrinks the file: one over the remains in the journal, and one for a missing table.
+#[test]
+fn a_start_after_a_kill_shrinks_the_file_and_keeps_count_of_its_commits() {
+    let running = Fixture::new();
+    let db = running.create(0..2);
+    run(execute(&db, "CREATE TABLE large AS SELECT zeroblob(17 << 20)".into())).unwrap();
+    run(execute(&db, "DROP TABLE large".into())).unwrap();
+    drop(db);
+    // A shell keeps the journal, and no thread of a broker changes the files while they are copied.
+    let shell = Connection::open(running.path()).unwrap();
+    assert!(schema::has_queues(&shell).unwrap());
+    drop(running.create(2..3));
+    assert!(running.read("state.db").len() > 17 << 20, "a file in use was replaced");
+    running.edit("DROP TABLE registry");
+    let fixture = running.killed();
+    fixture.write("state.db-wal", fixture.read("state.db-wal").len(), &[0; FRAME]);
+    fs::write(fixture.file("state.db.migrating"), "an interrupted copy").unwrap();
+
+    let db = fixture.create(3..4);
+    assert!(fixture.read("state.db").len() < 1 << 20);
+    assert_eq!((scrubbed(&db), StateDb::read_topics(&fixture.path()).unwrap().len()), (vec![], 4));
+}
+
+#[test]
+fn a_file_with_a_damaged_page_is_not_shrunk() {
+    let fixture = Fixture::new();
+    fixture.edit("CREATE TABLE large AS SELECT zeroblob(17 << 20)");
+    fixture.edit("DROP TABLE large");
+    fixture.flip("state.db", 2000 * PAGE + 100, 0);
+    assert_eq!(fixture.open().damage()[0].what, "page 2001 has a wrong checksum");
+    assert!(fixture.read("state.db").len() > 17 << 20);
+}
+
 #[test]
 fn a_bad_page_fails_only_the_requests_that_need_it() {
     let fixture = Fixture::new();
