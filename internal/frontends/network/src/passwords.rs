@@ -26,6 +26,7 @@ use tokio::{sync::Semaphore, time::sleep};
 use crate::{
     causes::FAILED_LOGINS,
     configured_users::{ConfiguredUser, ConfiguredUsers, is_stored},
+    probation::site,
     turns::{Login, Turn, Turns},
 };
 
@@ -42,6 +43,7 @@ pub struct Passwords {
     checks: Arc<Semaphore>,
     turns: Turns,
     correct: Mutex<HashSet<PasswordHash>>,
+    /// These hashes include the address. Otherwise anybody could search, without a turn, for the typing errors of others.
     wrong: Mutex<HashSet<PasswordHash>>,
     hasher: RandomState,
 }
@@ -147,9 +149,7 @@ impl<'a> Attempt<'a> {
     /// A wrong one is no guess the second time, so devices with an outdated password delay nobody.
     async fn matches(&self, user: &str, password: &[u8], listener: Option<&str>) -> bool {
         let Passwords { checks, correct, wrong, .. } = self.passwords;
-        let hash = self.passwords.hash_with(user, password, &self.plain_credential(listener, user));
-        if wrong.lock().contains(&hash) {
-            self.is_repeated.store(true, Ordering::Relaxed);
+        if self.repeats(self.passwords.hash_with(user, password, &self.plain_credential(listener, user))) {
             return false;
         }
         self.take_turn(user).await;
@@ -160,18 +160,33 @@ impl<'a> Attempt<'a> {
             return true;
         }
         let (password, permit) = (String::from_utf8(password.into()), checks.clone().acquire_owned().await);
-        let check = move || {
-            // The check keeps its permit even if the connection closes.
-            let _permit = permit;
-            password.is_ok_and(|password| credential.has_password(&password))
-        };
-        let Ok(is_correct) = spawn_blocking(check).await else { return false };
+        // Many devices can arrive with one password before its first check has ended.
+        if self.repeats(hash) {
+            return false;
+        }
+        // The check keeps its permit even if the connection closes, and else until its result is remembered.
+        let check = move || (password.is_ok_and(|password| credential.has_password(&password)), permit);
+        let Ok((is_correct, _permit)) = spawn_blocking(check).await else { return false };
         let mut remembered = if is_correct { correct.lock() } else { wrong.lock() };
         if remembered.len() >= REMEMBERED_MAX {
             remembered.clear();
         }
-        remembered.insert(hash);
+        remembered.insert(if is_correct { hash } else { self.with_address(hash) });
         is_correct
+    }
+
+    /// Whether this password has failed before at this address. If so, the attempt gives its turn back.
+    fn repeats(&self, hash: PasswordHash) -> bool {
+        let is_repeated = self.passwords.wrong.lock().contains(&self.with_address(hash));
+        if is_repeated {
+            self.is_repeated.store(true, Ordering::Relaxed);
+            *self.turn.lock() = None;
+        }
+        is_repeated
+    }
+
+    fn with_address(&self, hash: PasswordHash) -> PasswordHash {
+        PasswordHash(hash.0.map(|half| self.passwords.hasher.hash_one((half, site(self.peer.ip())))))
     }
 
     /// Frees the turn after a success. Records a failure, and returns after its delay.

@@ -299,6 +299,27 @@ fn all_logins_of_a_site_share_its_turns_and_leaving_frees_none() {
 }
 
 #[test]
+fn clients_that_arrive_together_with_one_outdated_password_delay_nobody() {
+    let broker = broker_with(None);
+    let passwords = Passwords::new(broker.broker().clone());
+    let attempt =
+        |peer: &str, login| passwords.attempt(peer.parse().unwrap(), login, Duration::from_secs(3600));
+    let (proxy, stranger) = ("192.0.2.1:1", "192.0.2.2:1");
+    let fits = async |password: &[u8]| attempt(proxy, Login::Connection).check("alice", password).await;
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
+        let old = || fits(b"old");
+        let all = async { tokio::join!(biased; old(), old(), old(), old(), old(), old(), fits(b"secret")) };
+        let outcomes = tokio::time::timeout(Duration::from_secs(60), all).await;
+        assert_eq!(outcomes, Ok((false, false, false, false, false, false, true)));
+
+        assert!(!attempt(stranger, Login::Request).check("alice", b"old").await);
+        let next = attempt(stranger, Login::Request);
+        let turn = tokio::time::timeout(Duration::ZERO, next.take_turn("bob")).await;
+        assert!(turn.is_err(), "from another address, the same password is a guess");
+    });
+}
+
+#[test]
 fn an_unknown_user_has_the_iterations_of_the_stored_ones() {
     use ottla_engine::{
         UserChange,
