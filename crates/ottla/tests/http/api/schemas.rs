@@ -49,13 +49,17 @@ fn an_ambiguous_protobuf_record_has_a_warning_until_the_client_chooses() {
             [warns; 2]
         );
         for (format, last) in [("jsonl", r#"{"warning":"at least one"#), ("csv", r#""at least one"#)] {
-            let file = super::search::text(&web, &format!("t/records?format={format}&{query}"));
-            assert_eq!(file.lines().last().unwrap().starts_with(last), warns, "{file}");
+            let [plain, file] = ["false", "true"].map(|it| {
+                super::search::text(&web, &format!("t/records?format={format}&warnings={it}&{query}"))
+            });
+            assert_eq!(super::search::text(&web, &format!("t/records?format={format}&{query}")), plain);
+            assert!(!plain.contains("ambiguous"), "{plain}");
+            assert_eq!(file.strip_prefix(&plain).unwrap().starts_with(last), warns, "{file}");
         }
     }
     let shell = crate::cli::shell::Shell::new(web.broker.addresses[0]);
-    std::fs::write(shell.dir.path().join("file"), super::search::text(&web, "t/records?format=jsonl"))
-        .unwrap();
+    let file = super::search::text(&web, "t/records?format=jsonl&warnings=true");
+    std::fs::write(shell.dir.path().join("file"), file).unwrap();
     shell.check(
         "ottla produce t --json <file",
         "ottla: warning: in the file, at least one record is ambiguous: [..]\nWrote 1 record to t.",

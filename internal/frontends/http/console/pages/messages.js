@@ -101,16 +101,19 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
 
 /**
  * Links to all matches. A file has the oldest first, unless the search goes back from a start.
+ * Only a CSV file asks for warnings. JSON Lines keep the exact bytes, and an older `ottla produce` refuses the warning.
  * @param {string} name
  * @param {string} url
  * @param {import("../lib/api.js").Query} query
  */
 function downloads(name, url, query) {
   const order = query.order || (query.time || query.offset ? "newest" : "oldest");
+  // The leader of this topic answers the request itself, and an older one refuses the parameter.
+  const warnings = name !== "__consumer_offsets";
   return Object.entries({ jsonl: "JSON Lines", csv: "CSV" }).map(
     ([format, title]) => html`
       <a class="button small" download="${name}.${format}" title="Download all matches as ${title}"
-        href=${withQuery(`api/v1/${url}`, { ...query, order, format })}>↓ ${title}</a>`,
+        href=${withQuery(`api/v1/${url}`, { ...query, order, format, warnings: warnings && format === "csv" })}>↓ ${title}</a>`,
   );
 }
 

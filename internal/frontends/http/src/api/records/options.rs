@@ -26,6 +26,8 @@ pub(super) struct Options {
     pub(super) follows: bool,
     pub(super) isolation: Isolation,
     pub(super) format: Format,
+    /// Whether a file may have a warning after its records. Older readers would take that line for a record.
+    pub(super) has_warning_line: bool,
     pub(super) limit: usize,
     /// The sorted partitions whose leaders give no answer, and a sentence that says so.
     pub(super) left_out: Vec<usize>,
@@ -92,6 +94,7 @@ impl Options {
                 "uncommitted",
                 "full",
                 "format",
+                "warnings",
             ],
             Purpose::LastValue => {
                 &["key", "key_as", "value_as", "protobuf_as", "partition", "uncommitted", "full"]
@@ -124,6 +127,7 @@ impl Options {
             follows,
             isolation: if flag("uncommitted")? { Isolation::Uncommitted } else { Isolation::Committed },
             format,
+            has_warning_line: flag("warnings")?,
             limit: match purpose {
                 Purpose::LastValue => 1,
                 _ if follows => usize::MAX,

@@ -304,7 +304,12 @@ impl Search {
         }
         if self.options.format.is_file() {
             line["error"] = self.warning().into();
-            line["ambiguity"] = self.judge.decoder.ambiguity.clone().into();
+            match &self.judge.decoder.ambiguity {
+                Some(warning) if self.options.has_warning_line => line["ambiguity"] = warning.as_str().into(),
+                // No condition: it concerns one download, whose client has not asked for warnings.
+                Some(warning) => tracing::warn!("in a download without warnings=true, {warning}"),
+                None => {}
+            }
         }
         if self.judge.query.key.is_some() {
             line["reason"] = "complete".into();

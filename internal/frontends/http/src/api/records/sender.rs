@@ -24,7 +24,7 @@ impl Sender {
         }
     }
 
-    /// A file has further lines only for a warning, and after an error, so that nobody takes it for complete.
+    /// A file has further lines only for a warning that the client has asked for, and after an error, so that nobody takes it for complete.
     pub(super) async fn end(&self, line: &Value) {
         if !self.format.is_file() {
             return self.lines.send(line).await;
