@@ -30,6 +30,7 @@ enum Groups<'a> {
     /// The result has its offsets under the empty name if no column names it.
     One,
     /// Without headings, a line may begin with its group, as in Kafka's export. Other lines are about the default.
+    /// As in Kafka's script, the last line about a partition counts.
     Many { default: Option<&'a str> },
 }
 
@@ -189,7 +190,8 @@ fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
             }
         };
         let offsets = plans.entry(group).or_default();
-        if offsets.insert((topic.into(), partition), offset).is_some_and(|earlier| earlier != offset) {
+        let earlier = offsets.insert((topic.into(), partition), offset);
+        if groups == Groups::One && earlier.is_some_and(|it| it != offset) {
             return Err((number, "an earlier line gives this partition another offset"));
         }
     }
@@ -241,11 +243,12 @@ mod tests {
             ("May\nOffset;Group;Topic;Partition\n5;g;a;0\n7;h;a;0", Some("g"), "g a 0 5|h a 0 7"),
             ("a\t0\t1500\t7\t3", Some("g"), "g a 0 1500"),
             ("# saved\n#g;x,a,0,5\n\"h,\"\"y\"\"z\",a,0,7", None, "#g;x a 0 5|h,\"y\"z a 0 7"),
+            ("g,a,0,5\ng,a,0,6", None, "g a 0 6"),
             ("\n", None, ""),
         ] {
             assert_eq!(read(text, default).as_deref(), Ok(expected), "{text:?}");
         }
-        for text in ["g,a,0,5\na,1,5", "g,a,0,5\ng,a,1,1,500", "g;a;0;5\ng;a;1;1.500", "g,a,0,5\ng,a,0,6"] {
+        for text in ["g,a,0,5\na,1,5", "g,a,0,5\ng,a,1,1,500", "g;a;0;5\ng;a;1;1.500"] {
             assert_eq!(read(text, None).unwrap_err().0, 2, "{text:?}");
         }
         assert_eq!(read("g;a;0.0;5.0", None), Err((1, "the partition is not a whole number")));
