@@ -65,6 +65,18 @@ fn ctrl_z_stops_the_command_until_the_shell_continues_it() {
 }
 
 #[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
+fn a_program_that_suspends_its_job_stops_the_command_too() {
+    let (_cluster, shell) = start();
+    let job = format!("set -m; {PRODUCE} -- sh -c 'kill -TSTP 0; echo continued'; echo $? >stopped; fg %1");
+    std::fs::write(shell.dir.path().join("job"), job).unwrap();
+    shell.check(
+        &format!("script -qec 'bash job' /dev/null >screen; kill -l $(cat stopped); {CONSUME}"),
+        "TSTP\ncontinued",
+    );
+}
+
+#[test]
 #[ignore = "needs root with mount namespaces: run .ci/check-ignored"]
 fn a_read_only_spool_is_sent_once_and_before_the_new_lines() {
     let (cluster, shell) = start();

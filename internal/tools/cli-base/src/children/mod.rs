@@ -27,7 +27,7 @@ fn act_as_init() -> io::Result<u8> {
     let mut signals = Signals::listen()?;
     let child = Pid::from_child(&own_program().args(env::args_os().skip(1)).spawn()?);
     loop {
-        let signal = signals.next();
+        let signal = signals.next(child);
         if signal != Signal::CHILD {
             let _ = kill_process(child, signal);
         }

@@ -2,7 +2,7 @@
 
 use std::{fs, io, mem, ptr};
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 
 const PASSED_ON: [Signal; 12] = [
@@ -24,28 +24,43 @@ const OF_TERMINALS: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
 /// A terminal sends these to the program too. The shell then waits until this process has stopped.
 const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
-pub struct Signals(SignalsInfo<WithRawSiginfo>);
+pub struct Signals {
+    arrivals: SignalsInfo<WithRawSiginfo>,
+    /// One of [`STOPS`] that a process has sent. This process stops only if the child does, because servers give them other meanings.
+    pending_stop: Option<Signal>,
+}
 
 impl Signals {
     pub fn listen() -> io::Result<Self> {
         let ignored = ignored_signals();
         let wanted =
             PASSED_ON.into_iter().filter(|it| ignored >> (it.as_raw() - 1) & 1 == 0).chain([Signal::CHILD]);
-        SignalsInfo::new(wanted.map(Signal::as_raw)).map(Self)
+        Ok(Self { arrivals: SignalsInfo::new(wanted.map(Signal::as_raw))?, pending_stop: None })
     }
 
     /// Waits for the end of a child, or for a signal that the child has not got itself.
-    pub fn next(&mut self) -> Signal {
+    pub fn next(&mut self, child: Pid) -> Signal {
         loop {
-            let Some(info) = self.0.forever().next() else { continue };
+            if let Some(signal) = self.pending_stop.take_if(|_| is_stopped(child)) {
+                take_default_action(signal);
+            }
+            let Some(info) = self.arrivals.forever().next() else { continue };
             let Some(signal) = Signal::from_named_raw(info.si_signo) else { continue };
             if STOPS.contains(&signal) && is_from_terminal(&info) {
                 take_default_action(signal);
             } else if !(OF_TERMINALS.contains(&signal) && is_from_terminal(&info)) {
+                if STOPS.contains(&signal) {
+                    self.pending_stop = Some(signal);
+                }
                 return signal;
             }
         }
     }
+}
+
+fn is_stopped(child: Pid) -> bool {
+    let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::Pid(child), options).is_ok_and(|status| status.is_some_and(|it| it.stopped()))
 }
 
 #[cfg(target_os = "linux")]

@@ -9,11 +9,14 @@ use regex_lite::Regex;
 const PYTHON_START: &[u8] = b"Traceback (most recent call last)";
 const GO_STARTS: [&[u8]; 3] = [b"panic: ", b"fatal error: ", b"SIGQUIT: "];
 /// The lines that continue the traces of Java, Rust, Go and Python without an indentation.
-const ANY_TRACE: [&[u8]; 3] = [b"Caused by:", b"stack backtrace:", b"Stack backtrace:"];
+const ANY_TRACE: [&[u8]; 3] = [b"Caused by:", RUST_BACKTRACE, b"Stack backtrace:"];
 const GO_TRACE: [&[u8]; 4] = [b"goroutine ", b"created by ", b"[signal ", b"runtime stack:"];
 const PYTHON_TRACE: [&[u8]; 3] = [b"During handling of ", b"The above exception ", PYTHON_START];
 const RUST_ENDS: [&[u8]; 3] =
     [b"note: run with `RUST_BACKTRACE", b"note: Some details are omitted", b"fatal runtime error: "];
+const RUST_BACKTRACE: &[u8] = b"stack backtrace:";
+/// The most lines of a panic's message. A program with its own panic hook may never print the line that ends it.
+const RUST_MESSAGE_LINES_MAX: u8 = 200;
 const NODE_FILES: [&[u8]; 5] = [b"/", b"file://", b"node:", b"[eval]", b"[stdin]"];
 
 pub struct Joiner {
@@ -24,13 +27,17 @@ pub struct Joiner {
     record: Option<(Vec<u8>, i64)>,
     was_indented: bool,
     crash: Option<Crash>,
+    /// Whether a known line will follow the message of the next panic. Rust prints a backtrace each time, but its note only once.
+    expects_panic_end: bool,
 }
 
 /// The part of a crash of Rust or Node at which the record ends so far. Their lines have no common mark.
 #[derive(Clone, Copy)]
 enum Crash {
-    /// `thread 'main' panicked at src/main.rs:4:41:`
-    RustPlace,
+    /// `thread 'main' panicked at src/main.rs:4:41:`, and the first lines of its message.
+    RustPlace {
+        lines_left: u8,
+    },
     /// The message of a panic, or the error that `main` has returned.
     RustMessage,
     /// `/app/main.js:1`
@@ -43,12 +50,13 @@ enum Crash {
 
 impl Joiner {
     pub fn new(pattern: Option<Regex>, bytes_max: usize) -> Self {
-        Self { pattern, bytes_max, record: None, was_indented: false, crash: None }
+        Self { pattern, bytes_max, record: None, was_indented: false, crash: None, expects_panic_end: true }
     }
 
     /// Returns the previous record if this line begins another.
     pub fn push(&mut self, line: &[u8], read_at_ms: i64) -> Option<(Bytes, i64)> {
         let was_indented = mem::replace(&mut self.was_indented, is_indented(line));
+        self.expects_panic_end |= line.starts_with(RUST_BACKTRACE);
         let crash = self.crash.take().and_then(|it| it.continued_by(line));
         if let Some((record, _)) = &mut self.record
             && record.len() + 1 + line.len() <= self.bytes_max
@@ -63,6 +71,11 @@ impl Joiner {
             return None;
         }
         self.crash = Crash::begun_by(line);
+        if let Some(Crash::RustPlace { lines_left }) = &mut self.crash
+            && mem::take(&mut self.expects_panic_end)
+        {
+            *lines_left = RUST_MESSAGE_LINES_MAX;
+        }
         self.record.replace((line.to_vec(), read_at_ms)).map(|(record, at)| (record.into(), at))
     }
 
@@ -80,7 +93,7 @@ impl Crash {
             !number.is_empty() && number.iter().all(u8::is_ascii_digit) && !has(b" ")
         };
         if line.starts_with(b"thread '") && (has(b" panicked at ") || has(b" has overflowed its stack")) {
-            Some(if line.ends_with(b":") { Self::RustPlace } else { Self::RustMessage })
+            Some(if line.ends_with(b":") { Self::RustPlace { lines_left: 1 } } else { Self::RustMessage })
         } else if line.starts_with(b"Error: ") {
             Some(Self::RustMessage)
         } else {
@@ -92,7 +105,12 @@ impl Crash {
     fn continued_by(self, line: &[u8]) -> Option<Self> {
         let (text, is_detail) = (line.trim_ascii(), line.is_empty() || is_indented(line));
         match self {
-            Self::RustPlace => Some(Self::RustMessage),
+            Self::RustPlace { lines_left: left @ 2.. }
+                if !line.starts_with(RUST_BACKTRACE) && !begins(line, &RUST_ENDS) =>
+            {
+                Some(Self::RustPlace { lines_left: left - 1 })
+            }
+            Self::RustPlace { .. } => Some(Self::RustMessage),
             Self::RustMessage => {
                 (is_detail || begins(line, &ANY_TRACE) || begins(line, &RUST_ENDS)).then_some(self)
             }
@@ -172,7 +190,6 @@ mod tests {
         for crash in [
             "thread 'main' (7) panicked at src/main.rs:4:41:\nno config\nnote: run with `RUST_BACKTRACE=1` environment variable",
             "thread 'a' panicked at a.rs:1:1:\nassertion failed\n  left: 1\n right: 2\nstack backtrace:\n   0: f\nnote: Some details are omitted, run",
-            "thread 'a' panicked at a.rs:1:1:\nthe second panic has no note",
             "thread 'main' has overflowed its stack\nfatal runtime error: stack overflow",
             "Error: no config\n\nCaused by:\n    not found\n\nStack backtrace:\n   0: f",
             "/app/a.js:1\nfunction f() { throw e }\n       ^\n\nError: two\nlines\n    at f (/app/a.js:1:22)\n\nNode.js v20.20.2",
@@ -182,6 +199,16 @@ mod tests {
         ] {
             check(None, 1000, &["before", crash, "after", "/a/b.go:23: port:80", "note: tea"]);
         }
+    }
+
+    #[test]
+    fn the_message_of_a_panic_goes_on_until_the_line_that_rust_prints_after_it() {
+        let panic = |rest: &str| format!("thread 'a' panicked at a.rs:1:1:\n{rest}");
+        let noted = panic("no config\nlooked in /etc\n\nand here\nnote: run with `RUST_BACKTRACE=1`");
+        check(None, 1000, &[&noted, "after", &panic("the second panic has no note"), "after"]);
+        let traced = panic("no config\nlooked in /etc\nstack backtrace:\n   0: f");
+        check(None, 1000, &[&traced, "after", &traced, "after"]);
+        check(None, 1000, &[&panic(&["a"; RUST_MESSAGE_LINES_MAX as usize].join("\n")), "after"]);
     }
 
     #[test]

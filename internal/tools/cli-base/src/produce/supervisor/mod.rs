@@ -71,7 +71,7 @@ fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::Result<
         fall_back(error.to_string());
     }
     while let Some(receiver) = program.or(logger) {
-        let signal = signals.next();
+        let signal = signals.next(receiver);
         if signal != Signal::CHILD && (program.is_some() || [Signal::INT, Signal::TERM].contains(&signal)) {
             let _ = kill_process(receiver, signal);
         }
