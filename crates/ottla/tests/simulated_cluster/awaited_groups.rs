@@ -58,7 +58,9 @@ fn records_outlast_a_reset_and_a_takeover_until_their_group_has_read_them() {
 fn a_reset_protects_its_records_on_every_broker_before_the_next_check() {
     simulate(1, |_| {
         let site = Site::new();
-        let options = |node| Options { retention_interval: Duration::from_millis(500), ..Options::new(node) };
+        // A partition that moves keeps all its records until the next check of its new leader.
+        let retention_interval = Duration::from_millis(500);
+        let options = |node| Options { retention_interval, balances: false, ..Options::new(node) };
         let [one, other] =
             [1, 2].map(|id| site.join(id, &["log.retention.check.interval.ms=50000"], options));
         until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
@@ -84,9 +86,7 @@ fn a_reset_protects_its_records_on_every_broker_before_the_next_check() {
             thread::park_timeout(Duration::from_secs(seconds));
         }
         let records = |topic: &str| get(&other, &format!("topics/{topic}"))["records"].as_i64().unwrap();
-        assert!(records("done") < 8, "retention must have run before the second check");
-        until(|| records("done") == 0);
-        assert_eq!(["read", "jobs"].map(records), [8, 8]);
+        assert_eq!(["read", "jobs", "done"].map(records), [8, 8, 0]);
     });
 }
 
