@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, thread, time::Duration};
 
-use ottla_engine::queues::Queue;
+use ottla_engine::{
+    queues::Queue,
+    settings::{SettingChange, SettingChanges},
+};
 use ottla_lean::{SortedSet, task::block_thread_on};
 use ottla_simulator::simulate;
 use ottla_storage::SHARDS;
@@ -73,6 +76,50 @@ fn any_broker_serves_the_jobs_of_all_leaders() {
         for job in &jobs {
             assert_eq!([accept(&members[1], job), accept(&members[0], job)], [200, 409]);
         }
+    });
+}
+
+#[test]
+fn jobs_that_may_have_crashed_a_worker_get_their_last_deliveries_one_after_the_other() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let members = site.start();
+        until(|| members.iter().all(|it| it.shards() == SHARDS / 2));
+        let (remote, [first, second]) = (create(&members), &members);
+        let broker = first.kafka.broker();
+        let topic = broker.topics().named("q").unwrap().clone();
+        let local = topic.partitions.iter().position(|it| broker.ownership().leads(it)).unwrap();
+        let changes = [("share.work.queue.enable", "true"), ("share.delivery.count.limit", "2")]
+            .map(|(name, value)| (name.into(), SettingChange::Set(value.into())));
+        let altered = broker.controller().alter_group("q", SettingChanges::Some(changes.into()), false);
+        site.runtime.block_on(altered).unwrap();
+        until(|| second.kafka.broker().live_settings().queue_settings("q").is_work_queue);
+        let pass = |seconds| site.runtime.block_on(async { sleep(Duration::from_secs(seconds)).await });
+        let poll = |wait_ms: u64| call(first, "receive", json!({"wait_ms": wait_ms})).1["jobs"][0].clone();
+
+        // One worker crashes with four jobs.
+        for partition in [local, local, remote, remote] {
+            add(first, partition);
+            assert_eq!(receive(first)["deliveries"], 1);
+        }
+        pass(40);
+        for _ in 0..2 {
+            let last = receive(first);
+            assert_eq!((&last["deliveries"], poll(5000)), (&json!(2), Value::Null));
+            // New jobs pass the waiting ones.
+            add(first, remote);
+            pass(1);
+            let new = poll(0);
+            assert_eq!(
+                (&new["deliveries"], accept(first, &new), accept(first, &last)),
+                (&json!(1), 200, 200)
+            );
+        }
+
+        // A long job holds the last one back for ten lock durations.
+        let long = receive(first);
+        assert_eq!(call(first, "extend", json!({"receipt": long["receipt"], "lock_ms": 3_600_000})).0, 200);
+        assert_eq!([poll(280_000), poll(40_000)].map(|it| it["deliveries"].as_i64()), [None, Some(2)]);
     });
 }
 

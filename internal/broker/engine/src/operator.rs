@@ -24,7 +24,7 @@ use crate::{
     conditions::Monitor,
     delivery::ScheduleError,
     ownership::{AWAITS_GROUPS, CATCH_UP},
-    queues::{ISOLATION_CALL, PROGRESS_CALL},
+    queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL},
     reader_holds::HOLD_CALL,
 };
 
@@ -232,6 +232,8 @@ impl Operator {
                     let _ = answer.send(operator.monitor.queues.answer_progress(group).await);
                 } else if let Some(question) = body.strip_prefix(ISOLATION_CALL) {
                     let _ = answer.send(operator.monitor.queues.answer_isolation(question));
+                } else if let Some(question) = body.strip_prefix(RIVALS_CALL) {
+                    let _ = answer.send(operator.monitor.queues.answer_rivals(question));
                 } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
                     operator.monitor.queues.hold_for_peer(positions);
                     let _ = answer.send(Bytes::new());

@@ -3,6 +3,9 @@
 //! A member has a session with each leader. So in a cluster, the leader of such a job first asks the other brokers whether the member
 //! holds jobs of theirs. A broker that was asked gives the member no job until it has asked in turn, and no broker objects.
 //! A broker that does not answer, or has release 0.5, does not object.
+//!
+//! Workers without a session cannot be told apart. For them, such a job only keeps clear of its *rivals*: the group's other jobs
+//! that may have crashed a worker. Each leader locks its job before it looks for rivals, so two rivals never both go out.
 
 use std::{
     sync::{Arc, Weak},
@@ -11,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_coordinator::share::Holder;
+use ottla_coordinator::share::{Holder, State};
 use ottla_lean::{SortedMap, boxed};
 use ottla_records::{PartitionIndex, TopicId};
 use ottla_storage::{OffsetKey, PeerService, ShareKey};
@@ -23,6 +26,8 @@ use crate::Env;
 
 /// The call that asks whether a member may get jobs. A [`Question`] follows it.
 pub(crate) const ISOLATION_CALL: &[u8] = b"isolation ";
+/// The call that asks whether a job has a rival. The group and whether the delivery is the last one follow as JSON.
+pub(crate) const RIVALS_CALL: &[u8] = b"rivals ";
 const OBJECTION: &[u8] = b"no";
 const CALL_PATIENCE: Duration = Duration::from_millis(500);
 /// The pause after an objection.
@@ -108,14 +113,9 @@ impl Isolation {
 
     #[boxed]
     async fn others_object(&self, isolates: bool) -> bool {
-        let (ownership, node) = (&self.env.ownership, self.env.settings().node_id);
-        let question =
-            Question { group: self.names.0.to_string(), member: self.names.1.to_string(), node, isolates };
-        let body = Bytes::from([ISOLATION_CALL, &serde_json::to_vec(&question).unwrap_or_default()].concat());
-        let others = Vec::from_iter(ownership.view().nodes.iter().map(|it| it.id).filter(|id| *id != node));
-        let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_PATIENCE);
-        let answers = join_all(Vec::from_iter(others.into_iter().map(ask))).await;
-        let objects = answers.iter().flatten().any(|it| *it == OBJECTION);
+        let (group, member) = (self.names.0.to_string(), self.names.1.to_string());
+        let question = Question { group, member, node: self.env.settings().node_id, isolates };
+        let objects = any_objects(&self.env, ISOLATION_CALL, serde_json::to_vec(&question)).await;
         if objects {
             self.state.lock().next_ask = self.env.clock.monotonic() + ASK_INTERVAL;
         }
@@ -149,15 +149,7 @@ impl Queues {
     fn objects_to(&self, Question { group, member, node, isolates }: Question) -> bool {
         let (env, names): (_, Names) = (&self.context.env, (group.into(), member.into()));
         let Some(state) = self.members.0.lock().get(&names).and_then(Weak::upgrade) else { return false };
-        let partition = OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
-        let first = ShareKey { group: names.0.clone(), partition };
-        let queues = Vec::from_iter(
-            self.table
-                .lock()
-                .range(first..)
-                .take_while(|(key, _)| key.group == names.0)
-                .map(|(_, it)| it.clone()),
-        );
+        let queues = self.of_group(&names.0);
         let mut state = state.lock();
         let holds = state.fetches > 0 || queues.iter().any(|it| it.is_held_by(state.holder));
         let is_needed = (holds || env.clock.monotonic() < state.waits_until)
@@ -169,4 +161,78 @@ impl Queues {
         state.claims += 1;
         holds
     }
+
+    /// Whether a job that this holder has locked has a rival on any broker. One of the two must be on its last delivery.
+    #[boxed]
+    pub(crate) async fn has_rival(&self, group: &Arc<str>, holder: Holder, is_last: bool) -> bool {
+        self.holds_rival(group, Some(holder), is_last)
+            || any_objects(&self.context.env, RIVALS_CALL, serde_json::to_vec(&(&**group, is_last))).await
+    }
+
+    /// Answers a [`RIVALS_CALL`].
+    pub(crate) fn answer_rivals(&self, body: &[u8]) -> Bytes {
+        let objects = serde_json::from_slice::<(String, bool)>(body)
+            .is_ok_and(|(group, is_last)| self.holds_rival(&group.into(), None, is_last));
+        Bytes::from_static(if objects { OBJECTION } else { b"" })
+    }
+
+    fn holds_rival(&self, group: &Arc<str>, own: Option<Holder>, is_last: bool) -> bool {
+        self.of_group(group).iter().any(|queue| {
+            let found = queue.with(|it| {
+                it.window.runs().any(|(_, run)| {
+                    run.is_unanswered
+                        && matches!(run.state, State::Held(holder, _) if Some(holder) != own)
+                        && (is_last || run.deliveries >= it.settings.rules.deliveries_max)
+                })
+            });
+            found.unwrap_or(false)
+        })
+    }
+
+    /// The open queues of a group.
+    fn of_group(&self, group: &Arc<str>) -> Vec<Arc<Queue>> {
+        let partition = OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
+        let (first, table) = (ShareKey { group: group.clone(), partition }, self.table.lock());
+        table.range(first..).take_while(|(key, _)| key.group == *group).map(|(_, it)| it.clone()).collect()
+    }
+}
+
+impl Queue {
+    /// If this locked job of a work queue may have crashed a worker, returns whether it is on its last delivery.
+    pub(crate) fn is_last_after_crash(&self, offset: i64) -> Option<bool> {
+        let found = self.with(|it| {
+            let run = it.window.run_at(offset);
+            (run.is_unanswered && it.settings.is_work_queue)
+                .then_some(run.deliveries >= it.settings.rules.deliveries_max)
+        });
+        found.ok().flatten()
+    }
+
+    /// Undoes the delivery of a job that has a rival. It waits a moment, and so do the jobs that would have the same rival.
+    pub(crate) fn give_way(&self, holder: Holder, offset: i64) {
+        let env = &self.context.env;
+        // Two leaders may give way to each other, and must not try again at the same time.
+        let delay = ASK_INTERVAL * (2 + (env.random.next_u64() % 4) as u32);
+        let now = env.clock.monotonic();
+        let _ = self.with(|it| {
+            it.window.put_back(holder, offset..offset + 1);
+            let least = it.window.run_at(offset).deliveries;
+            let alike = it.window.runs().filter(|(_, run)| {
+                run.is_unanswered && run.state == State::Available && run.deliveries >= least
+            });
+            for (offsets, _) in Vec::from_iter(alike) {
+                offsets.for_each(|offset| it.window.postpone(offset, delay, now));
+            }
+        });
+    }
+}
+
+/// Asks all other brokers.
+async fn any_objects(env: &Env, call: &[u8], question: serde_json::Result<Vec<u8>>) -> bool {
+    let (ownership, node) = (&env.ownership, env.settings().node_id);
+    let body = Bytes::from([call, &question.unwrap_or_default()].concat());
+    let others = Vec::from_iter(ownership.view().nodes.iter().map(|it| it.id).filter(|id| *id != node));
+    let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_PATIENCE);
+    let answers = join_all(Vec::from_iter(others.into_iter().map(ask))).await;
+    answers.iter().flatten().any(|it| *it == OBJECTION)
 }

@@ -51,7 +51,7 @@ mod start;
 mod table;
 
 pub(crate) use self::fetch::headers;
-pub(crate) use self::isolation::ISOLATION_CALL;
+pub(crate) use self::isolation::{ISOLATION_CALL, RIVALS_CALL};
 pub(crate) use self::progress::PROGRESS_CALL;
 pub(crate) use self::queue::DeadRecords;
 pub use self::{

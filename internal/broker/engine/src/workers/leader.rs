@@ -35,6 +35,8 @@ const TAKE_TIME_MAX: Duration = Duration::from_millis(500);
 const PRESENCE: Duration = Duration::from_secs(30);
 /// How much longer the queues stay open for late accepts.
 const LATENESS_MAX: Duration = Duration::from_secs(3600);
+/// For how many lock durations jobs give way to a rival, which may extend its lock for hours.
+const GIVING_WAY_LOCKS: u32 = 10;
 /// About the memory of a source or of a waiting call, and what each partition adds.
 const SOURCE_BYTES: usize = 2048;
 const PARTITION_BYTES: usize = 64;
@@ -64,6 +66,8 @@ struct OpenSource {
     unsettled: Cell<usize>,
     next_check: Cell<Instant>,
     present_until: Cell<Instant>,
+    /// The first and the latest time at which a job had a rival, since a last delivery went out without one.
+    rivalry: Cell<Option<(Instant, Instant)>>,
     _memory: Reservation,
 }
 
@@ -135,6 +139,7 @@ impl Leader {
             unsettled: Cell::new(0),
             next_check: Cell::new(Instant::now()),
             present_until: Cell::new(Instant::now()),
+            rivalry: Cell::new(None),
             _memory: self.reserve(source, topic)?,
         });
         sources.insert(source.clone(), open.clone());
@@ -255,7 +260,7 @@ impl Leader {
         let (mut all, mut bytes, start) = (Vec::new(), 0, Instant::now());
         // One read serves many workers, unless a job must be delivered alone.
         while let unserved @ [_, ..] = &wanted[all.len()..] {
-            let (holder, mut jobs) = (self.queues.new_holder(), Vec::new());
+            let (holder, mut jobs, mut has_given_way) = (self.queues.new_holder(), Vec::new(), false);
             let mut asked = QueueRequest {
                 holder,
                 records: unserved.iter().copied().map(i64::from).sum(),
@@ -280,6 +285,13 @@ impl Leader {
                         }
                     };
                 for job in taken {
+                    if let Some(is_last) = queue.is_last_after_crash(job.offset)
+                        && self.must_give_way(open, holder, is_last).await
+                    {
+                        queue.give_way(holder, job.offset);
+                        has_given_way = true;
+                        continue;
+                    }
                     let lock = open.signed(partition, job.offset, holder.0);
                     open.next_partition.set(partition + 1);
                     open.unsettled.update(|it| it + 1);
@@ -295,7 +307,7 @@ impl Leader {
                     }
                 }
             }
-            if jobs.is_empty() {
+            if jobs.is_empty() && (!has_given_way || start.elapsed() > TAKE_TIME_MAX) {
                 break;
             }
             let mut jobs = jobs.into_iter();
@@ -305,6 +317,19 @@ impl Leader {
         let may_have_jobs = queues.iter().any(|(_, queue)| queue.may_have_jobs());
         let has_success = if wanted.is_empty() { may_have_jobs } else { !all.is_empty() };
         failure.filter(|_| !has_success).map_or(Ok(LeaderAnswer { jobs: all, may_have_jobs }), Err)
+    }
+
+    /// Whether a job that may have crashed a worker must wait, because one worker could run it beside another such job.
+    async fn must_give_way(&self, open: &OpenSource, holder: Holder, is_last: bool) -> bool {
+        if !self.queues.has_rival(&open.group, holder, is_last).await {
+            open.rivalry.update(|it| it.filter(|_| !is_last));
+            return false;
+        }
+        let (lock, now) = (self.env.live_settings.queue_settings(&open.group).rules.lock, Instant::now());
+        let lasting = open.rivalry.get().filter(|(_, latest)| now < *latest + lock * GIVING_WAY_LOCKS);
+        let since = lasting.map_or(now, |(since, _)| since);
+        open.rivalry.set(Some((since, now)));
+        now < since + lock * GIVING_WAY_LOCKS
     }
 
     fn check_passable(&self, queue: &Queue, offset: i64, text: &str) -> Result<(), WorkError> {
