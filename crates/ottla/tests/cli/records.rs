@@ -53,6 +53,51 @@ fn new_partitions_and_topics_are_read_from_their_start() {
 }
 
 #[test]
+fn a_command_that_is_always_behind_finds_a_new_partition() {
+    let (cluster, shell) = start(1);
+    let value = vec![b'x'; 20_000];
+    for _ in 0..600 {
+        cluster.append("t", 0, &[record(&value)]);
+    }
+    // The reader needs at least 30 s for the old records.
+    let reader = "n=0; while read line && [ $line != new ]; do touch up; n=$((n + 1)); sleep 0.05; done";
+    let consume = "ottla consume t -X fetch.max.bytes=100000 -X max.partition.fetch.bytes=50000";
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            shell.check(&format!("{consume} | ({reader}; [ $n -lt 600 ] && echo early) | cat"), "early")
+        });
+        shell.check("eventually 'ls up'", "");
+        cluster.create_partitions("t", 2);
+        cluster.append("t", 1, &[record(b"new")]);
+    });
+}
+
+#[test]
+fn a_new_topic_that_is_replaced_deleted_or_forbidden_does_not_end_the_command() {
+    let (cluster, shell) = start(1);
+    cluster.append("t", 0, &[record(b"first")]);
+    thread::scope(|scope| {
+        let consume = "ottla consume --include 't.*' -n 5 >all 2>log; echo $?; xargs <all";
+        scope.spawn(|| shell.check(consume, "0\nfirst old old again last"));
+        shell.check("eventually 'grep first all'", "");
+        let _rule = cluster.on_request(
+            Filter::api(ApiKey::LIST_OFFSETS).topic("taboo"),
+            Action::Fail(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        );
+        cluster.create_topic("taboo", 1);
+        cluster.create_topic("tea", 1);
+        cluster.append("tea", 0, &[record(b"old"), record(b"old")]);
+        shell.check("eventually 'grep old all && grep \"not reading taboo\" log'", "");
+        cluster.recreate_topic("tea");
+        cluster.append("tea", 0, &[record(b"again")]);
+        shell.check("eventually 'grep again all'", "");
+        cluster.delete_topic("tea");
+        shell.check("eventually 'grep \"not reading tea\" log'", "");
+        cluster.append("t", 0, &[record(b"last")]);
+    });
+}
+
+#[test]
 fn a_key_that_is_replaced_during_its_lookup_is_found() {
     let (cluster, shell) = start(1);
     shell.check("echo old | ottla produce t -q -k k", "");

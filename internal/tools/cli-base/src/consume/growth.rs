@@ -1,20 +1,23 @@
 //! Finds the partitions that appear while a command without a group runs.
 
-use futures_util::{FutureExt, future::LocalBoxFuture};
+use std::thread;
+
 use ottla_client::Admin;
+use ottla_lean::task::block_thread_on;
 use regex_lite::Regex;
+use tokio::sync::mpsc;
 
 use super::{CHECK_INTERVAL, Flags, range};
 use crate::{
-    failure::Result,
+    failure::{Failure, Result},
     lookup::{self, Partition},
 };
 
-/// Repeats the lookup of the chosen partitions.
+/// Repeats the lookup of the chosen partitions. It has its own thread, because a command that is behind never waits.
 pub struct Growth {
     choice: Choice,
-    /// The pause and the lookup after it. They go on across the calls of [`next`](Self::next).
-    lookup: LocalBoxFuture<'static, Vec<Partition>>,
+    /// All chosen partitions at each lookup.
+    pub lookups: mpsc::Receiver<Vec<Partition>>,
 }
 
 #[derive(Clone)]
@@ -35,14 +38,13 @@ impl Growth {
         let pattern = flags.include.as_deref().map(range::whole_name).transpose()?;
         let choice =
             Choice { admin, topics: flags.topics.clone(), pattern, numbers: flags.partition.clone() };
-        Ok(Some(Self { lookup: choice.clone().after_pause().boxed_local(), choice }))
-    }
-
-    /// All chosen partitions at the next lookup. Dropping the future loses nothing.
-    pub async fn next(&mut self) -> Vec<Partition> {
-        let partitions = (&mut self.lookup).await;
-        self.lookup = self.choice.clone().after_pause().boxed_local();
-        partitions
+        let (sender, lookups) = mpsc::channel(1);
+        let repeated = choice.clone();
+        thread::Builder::new()
+            .name("growth".into())
+            .spawn(move || repeated.repeat(&sender))
+            .map_err(|error| Failure::other(format!("cannot start a thread: {error}")))?;
+        Ok(Some(Self { choice, lookups }))
     }
 
     /// All chosen partitions now.
@@ -53,9 +55,13 @@ impl Growth {
 
 impl Choice {
     /// A failure finds nothing. The command reports an outage elsewhere.
-    async fn after_pause(self) -> Vec<Partition> {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        self.partitions().await.unwrap_or_default()
+    fn repeat(&self, lookups: &mpsc::Sender<Vec<Partition>>) {
+        loop {
+            thread::sleep(CHECK_INTERVAL);
+            if lookups.blocking_send(block_thread_on(self.partitions()).unwrap_or_default()).is_err() {
+                return;
+            }
+        }
     }
 
     async fn partitions(&self) -> Result<Vec<Partition>> {

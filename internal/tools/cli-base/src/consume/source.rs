@@ -37,6 +37,8 @@ pub struct Source {
     pub transfers: SlowTransfers,
     ranges: SortedMap<Partition, Range>,
     growth: Option<Growth>,
+    /// The partitions that have appeared since the start. They have no range.
+    added: SortedSet<Partition>,
     /// The partitions that have not reached `--until`. `None` without that flag.
     unfinished: Option<SortedSet<Partition>>,
     /// The partition of the last record, and its limit. This saves a lookup for each record.
@@ -103,6 +105,7 @@ impl Source {
             unfinished: flags.until.map(|_| ranges.keys().cloned().collect()),
             ranges,
             growth: Growth::of(flags, kafka.admin())?,
+            added: SortedSet::new(),
             current: None,
             admitted: 0,
             has_from: flags.from.is_some(),
@@ -114,10 +117,13 @@ impl Source {
     /// Waits for an event. Dropping the future loses nothing.
     pub async fn next_event(&mut self) -> Result<Event, Error> {
         while let (Reader::Alone(consumer), Some(growth)) = (&mut self.reader, &mut self.growth) {
-            let partitions = tokio::select! {
-                biased;
-                event = consumer.next_event() => return event,
-                partitions = growth.next() => partitions,
+            let partitions = match growth.lookups.try_recv() {
+                Ok(partitions) => partitions,
+                Err(_) => tokio::select! {
+                    biased;
+                    event = consumer.next_event() => return event,
+                    Some(partitions) = growth.lookups.recv() => partitions,
+                },
             };
             self.add(partitions);
         }
@@ -201,6 +207,9 @@ impl Source {
     pub async fn handle(&mut self, event: Result<Event, Error>) -> Result {
         if let Ok(Event::Retrying(error)) | Err(error) = &event {
             self.refuse_share_group(error).await?;
+            if self.handle_in_added_topic(error) {
+                return Ok(());
+            }
         }
         match event {
             Ok(Event::EndOfPartition { topic, partition, offset, .. }) => {
@@ -288,14 +297,43 @@ impl Source {
     /// Returns whether there are some.
     fn add(&mut self, partitions: Vec<Partition>) -> bool {
         let Reader::Alone(consumer) = &mut self.reader else { return false };
-        let known = self.ranges.len();
+        let known = self.added.len();
         for partition in partitions {
-            if !self.ranges.contains_key(&partition) {
-                consumer.assign([(partition.0.clone(), partition.1, StartAt::Earliest)]);
-                self.ranges.insert(partition, Range { first: 0, from: 0, until: i64::MAX });
+            if !self.ranges.contains_key(&partition) && self.added.insert(partition.clone()) {
+                consumer.assign([(partition.0, partition.1, StartAt::Earliest)]);
             }
         }
-        self.ranges.len() > known
+        self.added.len() > known
+    }
+
+    /// A topic that has appeared since the start may be deleted, created again or forbidden, and that must not end the command.
+    /// Returns false for other errors.
+    fn handle_in_added_topic(&mut self, error: &Error) -> bool {
+        let (Reader::Alone(consumer), Some(topic), Some(number)) =
+            (&mut self.reader, error.topic(), error.partition())
+        else {
+            return false;
+        };
+        let partition = (topic.into(), number);
+        if !self.added.contains(&partition) || self.ranges.keys().any(|it| *it.0 == *topic) {
+            return false;
+        }
+        match error.kind() {
+            ErrorKind::OffsetOutOfRange if !self.has_reset_rule => {
+                terminal::note(&format!("Continuing at the first record: {error}"));
+                consumer.assign([(topic, number, StartAt::Earliest)]);
+            }
+            kind @ (ErrorKind::UnknownTopic | ErrorKind::Auth) => {
+                terminal::note(&format!("Warning: not reading {topic}:{number}: {error}"));
+                consumer.unassign([(topic, number)]);
+                // A lookup finds a deleted topic again if it returns. A forbidden one would warn after each lookup.
+                if kind == ErrorKind::UnknownTopic {
+                    self.added.remove(&partition);
+                }
+            }
+            _ => return false,
+        }
+        true
     }
 
     fn finish(&mut self, partition: &Partition) -> Result {
