@@ -1,4 +1,4 @@
-//! Stored state, the messages between the brokers of a cluster, and the answers of a name server.
+//! Stored state, the messages between the brokers of a cluster, and the answers of a name server and of ZooKeeper.
 
 #![no_main]
 
@@ -49,6 +49,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("receipt", |it| Receipt::parse("group", &String::from_utf8_lossy(it)).is_ok()),
     Parser::new("dns-answer", dns_answer),
     Parser::new("letter-mark", letter_mark),
+    Parser::new("zookeeper", ottla_image::fuzzing::zookeeper_frames),
 ];
 
 #[global_allocator]

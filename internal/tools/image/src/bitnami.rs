@@ -133,7 +133,7 @@ fn report_leftover(container: &Container, variable: &str, value: &str, findings:
     }
 }
 
-fn concerns_security(variable: &str, value: &str) -> bool {
+pub fn concerns_security(variable: &str, value: &str) -> bool {
     let text = format!("{variable}={}", value.to_uppercase());
     let parts = [
         "AUTH",

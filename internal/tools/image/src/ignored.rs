@@ -63,13 +63,25 @@ fn is_ignored(
         return variable.starts_with("KAFKA_") || users::JAVA_OPTIONS.contains(&variable);
     }
     let Some(name) = sources::setting_of(variable, value) else { return false };
+    // Compose makes a variable empty if its source is unset. Bitnami's image skips it, and wurstmeister's skips some.
+    // Kafka refuses the others, so a missing source must not remove a protection.
+    if value.trim().is_empty()
+        && !is_only_ottlas(&name)
+        && (bitnami::setting_of(variable).is_some() || !bitnami::concerns_security(variable, value))
+    {
+        return true;
+    }
+    // Beside KAFKA_BROKER_ID, a leftover id of Bitnami shows nothing.
+    if ["KAFKA_CFG_NODE_ID", "KAFKA_CFG_BROKER_ID"].contains(&variable)
+        && container.variable("KAFKA_BROKER_ID").is_some()
+    {
+        return bitnami::may_be_ignored(container, variable);
+    }
     // Without these settings, the broker would overlook data or other brokers.
     if name.starts_with("log.dir") || nodes::shows_other_brokers(&name) || is_only_ottlas(&name) {
         return false;
     }
-    value.trim().is_empty()
-        || bitnami::may_be_ignored(container, variable)
-        || kafka_ignores(container, settings, &name)
+    bitnami::may_be_ignored(container, variable) || kafka_ignores(container, settings, &name)
 }
 
 /// Whether the user must have written a setting for Ottla, such as `bucket.url`.

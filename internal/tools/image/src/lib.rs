@@ -49,5 +49,8 @@ pub use zookeeper::serve_as_zookeeper;
 /// The parsers that open no file.
 #[doc(hidden)]
 pub mod fuzzing {
-    pub use crate::{bootstrap_file::parse as bootstrap_properties, scram::parse as scram_users};
+    pub use crate::{
+        bootstrap_file::parse as bootstrap_properties, scram::parse as scram_users,
+        zookeeper::parse_frames as zookeeper_frames,
+    };
 }

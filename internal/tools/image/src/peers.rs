@@ -169,16 +169,20 @@ impl Peers {
     fn meet(&self, other: &Message, report: &dyn Fn(Meeting)) -> bool {
         let text = format!("{} uses the same ZooKeeper. {SEPARATE_BROKERS}", other.name.escape_debug());
         let mut stage = self.stage.lock();
-        let has_data = self.has_data(&mut stage);
         if let Some(stored) = &self.new_data
-            && !has_data
+            && !self.has_data(&mut stage)
             && (other.has_data || other.rank < self.rank)
         {
             // Without the mark, the next start only warns.
             let _ = stored.set_unused(true);
-            report(Meeting::Refusal(text));
-            return has_data;
+            // The first record can arrive while the mark waits for the disk.
+            if !self.has_data(&mut stage) {
+                report(Meeting::Refusal(text));
+                return false;
+            }
+            let _ = stored.set_unused(false);
         }
+        let has_data = *stage == Stage::HasData;
         drop(stage);
         let mut reported = self.reported.lock();
         if !reported.contains(&other.rank) {

@@ -27,9 +27,13 @@ struct Watcher(mpsc::Receiver<Meeting>);
 
 impl Watcher {
     fn start(setup: &Setup, has_records: bool) -> Self {
+        Self::start_with(setup, move || has_records)
+    }
+
+    fn start_with(setup: &Setup, has_records: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         let peers = Arc::new(setup.launch().start.peers.unwrap());
         peers.before_serving();
-        peers.count_records_with(move || has_records);
+        peers.count_records_with(has_records);
         let (sender, meetings) = mpsc::channel();
         peers.watch(move |meeting| {
             let is_refusal = matches!(meeting, Meeting::Refusal(_));
@@ -81,6 +85,17 @@ fn brokers_with_data_or_with_new_records_only_warn() {
     let setups = [broker("a", &address).file(STATE, ""), broker("b", &address)];
     let (a, b) = (Watcher::start(&setups[0], false), Watcher::start(&setups[1], true));
     assert!(a.stays_beside("b") && b.stays_beside("a"));
+}
+
+#[test]
+fn a_record_that_arrives_during_the_refusal_keeps_its_broker() {
+    let address = zookeeper();
+    let setups = [broker("a", &address).file(STATE, ""), broker("b", &address)];
+    let mark = setups[1].container().locate("/var/lib/kafka/data/access.state.unused");
+    let watched = mark.clone();
+    let _a = Watcher::start(&setups[0], false);
+    assert!(Watcher::start_with(&setups[1], move || watched.exists()).stays_beside("a"));
+    assert!(!mark.exists());
 }
 
 #[test]

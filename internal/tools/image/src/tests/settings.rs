@@ -81,6 +81,7 @@ fn a_variable_that_the_original_ignores_stops_no_start() {
         (apache, "KAFKA_LISTENER_NAME_GONE_SSL_CLIENT_AUTH=required"),
         (apache, "KAFKA_LOG_RETENTION_MS="),
         (apache, "KAFKA_MY_PATH=C:\\users"),
+        (confluent, "KAFKA_BROKER_ID="),
         (confluent, "KAFKA_CFG_PROCESS_ROLES=broker"),
         (confluent, "KAFKA_CFG_NUM_PARTITIONS=many"),
         (confluent, "KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1"),
@@ -93,6 +94,9 @@ fn a_variable_that_the_original_ignores_stops_no_start() {
         assert!(started.warnings.contains(&format!("the broker ignores {name},")), "{}", started.warnings);
         assert_eq!(started.get("log.retention.minutes"), Some("7"));
     }
+    let two_ids = Setup::new(&[confluent, "KAFKA_BROKER_ID=1", "KAFKA_CFG_NODE_ID=0"]).launch();
+    assert!(two_ids.warnings.contains("the broker ignores KAFKA_CFG_NODE_ID,"), "{}", two_ids.warnings);
+    assert_eq!(two_ids.get("broker.id"), Some("1"));
     let leftovers =
         Setup::new(&["KAFKA_CFG_NODE_ID=1", "KAFKA_OPTS=-Djava.security.auth.login.config=/missing"]);
     let started = leftovers
@@ -107,6 +111,7 @@ fn a_variable_that_counts_still_stops_the_start() {
     let bitnami = "KAFKA_CFG_NODE_ID=1";
     for (other, variable) in [
         (sasl, "KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI"),
+        ("KAFKA_LISTENERS=SSL://:9093", "KAFKA_SSL_CLIENT_AUTH="),
         (bitnami, "KAFKA_NUM_PARTITIONS=many"),
         (bitnami, "KAFKA_BUCKET_MAX_LAG_MS=soon"),
         ("KAFKA_ZOOKEEPER_CONNECT=zk:2181", "KAFKA_CFG_AUTHORIZER_CLASS_NAME=my.Authorizer"),

@@ -26,6 +26,16 @@ const NODE_EXISTS: i32 = -110;
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 const FRAME_BYTES_MAX: usize = 4096;
 
+/// Reads the bytes as answers, and as requests. Returns whether they begin with the data of a node.
+pub fn parse_frames(input: &[u8]) -> bool {
+    let (mut requests, mut created, nodes) = (input, None, stand_in::Nodes::default());
+    while let Ok(request) = Fields::receive(&mut requests) {
+        drop(stand_in::respond(request, &nodes, &mut created));
+    }
+    let answer = Fields::receive(&mut &*input).and_then(|it| session::outcome(it, 1));
+    answer.is_ok_and(|fields| fields.is_some_and(|mut it| it.bytes().is_ok()))
+}
+
 /// A frame to send.
 #[derive(Default)]
 struct Frame(Vec<u8>);
@@ -61,8 +71,8 @@ impl Frame {
 }
 
 impl Fields {
-    fn receive(mut connection: &TcpStream) -> io::Result<Self> {
-        Ok(Self(io::Cursor::new(read_bytes(&mut connection)?)))
+    fn receive(mut source: impl Read) -> io::Result<Self> {
+        Ok(Self(io::Cursor::new(read_bytes(&mut source)?)))
     }
 
     fn int(&mut self) -> io::Result<i32> {
@@ -91,4 +101,42 @@ fn read_bytes(source: &mut dyn Read) -> io::Result<Vec<u8>> {
     }
     let mut bytes = vec![0; length];
     source.read_exact(&mut bytes).map(|()| bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_storage::{Random, SeededRandom};
+
+    use super::*;
+
+    fn answer(request: i32, code: i32) -> Vec<u8> {
+        Frame::default().bytes(&Frame::default().int(request).long(7).int(code).bytes(b"data").0).0
+    }
+
+    #[test]
+    fn only_a_whole_answer_to_the_request_has_data() {
+        let whole = answer(1, OK);
+        assert!(parse_frames(&whole));
+        assert!(!parse_frames(&answer(2, OK)) && !parse_frames(&answer(1, NO_NODE)));
+        assert!((0..whole.len()).all(|length| !parse_frames(&whole[..length])));
+    }
+
+    #[test]
+    fn changed_frames_cause_no_panic_and_no_large_field() {
+        let request = |operation| Frame::default().int(1).int(operation).bytes(b"/a").bytes(b"data").0;
+        let requests = [CREATE, GET_DATA, SET_DATA].map(|it| Frame::default().bytes(&request(it)).0);
+        let (valid, random) = ([answer(1, OK), requests.concat()].concat(), SeededRandom::new(1));
+        let below = |end: usize| usize::from(random.next_16()[0]) % end;
+        for _ in 0..10_000 {
+            let mut input = valid.clone();
+            for _ in 0..=below(3) {
+                input[below(valid.len())] = [0, 1, 0x7f, 0xff, random.next_16()[0]][below(5)];
+            }
+            // Only the lengths, the number of the request and the code decide.
+            let is_intact = input[..8] == valid[..8] && input[16..24] == valid[16..24];
+            assert!(parse_frames(&input) || !is_intact, "{input:?}");
+            let endless = &mut input.as_slice().chain(io::repeat(0));
+            assert!(read_bytes(endless).unwrap_or_default().len() <= FRAME_BYTES_MAX);
+        }
+    }
 }

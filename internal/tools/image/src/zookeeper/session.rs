@@ -58,13 +58,17 @@ impl Session {
         self.last_request = self.last_request % i32::MAX + 1;
         let request = Frame::default().int(self.last_request).int(operation).bytes(path.as_bytes());
         request.raw(&rest.0).send(&self.connection)?;
-        let mut response = Fields::receive(&self.connection)?;
-        let is_expected = response.int()? == self.last_request;
-        let _transaction = response.long()?;
-        match response.int()? {
-            OK if is_expected => Ok(Some(response)),
-            NO_NODE | NODE_EXISTS if is_expected => Ok(None),
-            _ => Err(io::ErrorKind::InvalidData.into()),
-        }
+        outcome(Fields::receive(&self.connection)?, self.last_request)
+    }
+}
+
+/// Reads the header of the answer to this request.
+pub(super) fn outcome(mut response: Fields, request: i32) -> io::Result<Option<Fields>> {
+    let is_expected = response.int()? == request;
+    let _transaction = response.long()?;
+    match response.int()? {
+        OK if is_expected => Ok(Some(response)),
+        NO_NODE | NODE_EXISTS if is_expected => Ok(None),
+        _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }

@@ -18,7 +18,7 @@ const CONNECTIONS_MAX: usize = 256;
 const STAT: [u8; 68] = [0; 68];
 
 /// The data by path. Each connection can create one node.
-type Nodes = Mutex<SortedMap<Vec<u8>, Vec<u8>>>;
+pub(super) type Nodes = Mutex<SortedMap<Vec<u8>, Vec<u8>>>;
 
 /// Serves until the process ends.
 pub fn serve_as_zookeeper(listener: &TcpListener) {
@@ -50,26 +50,31 @@ fn converse(connection: &TcpStream, nodes: &Nodes, created: &mut Option<Vec<u8>>
     Fields::receive(connection)?;
     Frame::default().int(0).int(SESSION_TIMEOUT_MS).long(1).bytes(&[0; 16]).flag(false).send(connection)?;
     loop {
-        let mut request = Fields::receive(connection)?;
-        let header = Frame::default().int(request.int()?).long(0);
-        let operation = request.int()?;
-        let path = request.bytes()?;
-        let mut nodes = nodes.lock();
-        let response = match (operation, nodes.get_mut(&path)) {
-            (CREATE, Some(_)) => header.int(NODE_EXISTS),
-            (CREATE, None) if created.is_none() => {
-                nodes.insert(path.clone(), request.bytes()?);
-                header.int(OK).bytes(created.insert(path))
-            }
-            (GET_DATA, Some(data)) => header.int(OK).bytes(data).raw(&STAT),
-            (SET_DATA, Some(data)) => {
-                *data = request.bytes()?;
-                header.int(OK).raw(&STAT)
-            }
-            (GET_DATA | SET_DATA, None) => header.int(NO_NODE),
-            _ => return Ok(()),
-        };
-        drop(nodes);
-        response.send(connection)?;
+        respond(Fields::receive(connection)?, nodes, created)?.send(connection)?;
     }
+}
+
+pub(super) fn respond(
+    mut request: Fields,
+    nodes: &Nodes,
+    created: &mut Option<Vec<u8>>,
+) -> io::Result<Frame> {
+    let header = Frame::default().int(request.int()?).long(0);
+    let operation = request.int()?;
+    let path = request.bytes()?;
+    let mut nodes = nodes.lock();
+    Ok(match (operation, nodes.get_mut(&path)) {
+        (CREATE, Some(_)) => header.int(NODE_EXISTS),
+        (CREATE, None) if created.is_none() => {
+            nodes.insert(path.clone(), request.bytes()?);
+            header.int(OK).bytes(created.insert(path))
+        }
+        (GET_DATA, Some(data)) => header.int(OK).bytes(data).raw(&STAT),
+        (SET_DATA, Some(data)) => {
+            *data = request.bytes()?;
+            header.int(OK).raw(&STAT)
+        }
+        (GET_DATA | SET_DATA, None) => header.int(NO_NODE),
+        _ => return Err(io::ErrorKind::Unsupported.into()),
+    })
 }
