@@ -133,7 +133,7 @@ async fn a_gap_in_unsynced_records_shows_for_a_day() {
 
 #[tokio::test]
 async fn a_power_cut_moves_groups_back_to_the_end_of_unsynced_records() {
-    let (dir, cut) = (tempdir().unwrap(), tempdir().unwrap());
+    let [dir, cut, uncommitted] = [(); 3].map(|()| tempdir().unwrap());
     let options = Options { is_buffered: true, ..fixture::options() };
     let (storage, ..) = open(RealDisk::new(false), dir.path(), &options);
     let row = storage.topics().create(topic(1, 1)).await.unwrap();
@@ -142,6 +142,7 @@ async fn a_power_cut_moves_groups_back_to_the_end_of_unsynced_records() {
         writer.write(&log, plain(number)).await;
     }
     fixture::add_member(&storage).await;
+    fixture::copy_running(dir.path(), uncommitted.path());
     let key = OffsetKey { topic: row.id, partition: PartitionIndex(0) };
     let groups = [("workers", 4), ("slow", 1), ("beyond", 9)];
     for (group, offset) in groups {
@@ -174,6 +175,12 @@ async fn a_power_cut_moves_groups_back_to_the_end_of_unsynced_records() {
         storage.close().await.unwrap();
         assert_eq!((offsets, members, codes(&conditions).as_str()), expected);
     }
+
+    // No offset shows how far this member has read.
+    let (storage, conditions, _) = open(RealDisk::new(false), uncommitted.path(), &fixture::options());
+    let members = storage.groups().load_group("workers").await.unwrap().unwrap().members.len();
+    storage.close().await.unwrap();
+    assert_eq!((members, codes(&conditions).as_str()), (0, ""));
 }
 
 #[tokio::test]

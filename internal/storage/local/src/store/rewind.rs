@@ -21,7 +21,7 @@ pub(super) fn rewind_groups(store: &LogStore, state: &StateDb) {
         Ok(count) => {
             format!("the start has moved committed offsets back to the ends of their partitions ({count})")
         }
-        Err(error) => format!("they may skip new records, because the start cannot move them back: {error}"),
+        Err(error) => format!("the start cannot move groups back, so they may skip new records: {error}"),
     };
     store.conditions.raise(&UNSYNCED_LOST, Case::new("groups", &detail));
 }
