@@ -161,8 +161,6 @@ impl SplitRequest for DeleteAcls {
     type Answer = Vec<Acl>;
 
     const VERSION_MIN: i16 = PATTERNS_FROM;
-    /// With short names, a longer response exceeds the memory that the decoder allows for its size.
-    const PART_MAX: usize = 200;
 
     fn name(key: &AclFilter) -> String {
         format!("{key:?}")

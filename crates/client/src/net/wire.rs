@@ -3,7 +3,10 @@
 use std::error;
 
 use bytes::{Buf, Bytes, BytesMut};
-use ottla_protocol::{Encoder, Request, Str, decode_correlation_id, decode_response, encode_request};
+use ottla_protocol::{
+    ApiKey, DecodeError, ELEMENT_BYTES_PER_BYTE, Encoder, Message, Reader, Request, Response, ResponseHeader,
+    Str, decode_correlation_id, decode_response, encode_request,
+};
 use thiserror::Error as ThisError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -16,6 +19,8 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 const HANDSHAKE_FRAME_MAX: usize = 1 << 20;
 /// The minimum free space for reading.
 const READ_BYTES: usize = 4096;
+/// A list with short names, such as one of ACLs, needs more memory than the protocol's default allows for its size.
+const EXTRA_ELEMENT_BYTES: usize = 16 << 20;
 
 /// Removes the first frame from the received bytes, and returns it without its length field. `None` while it
 /// is incomplete.
@@ -148,10 +153,23 @@ impl Wire {
 /// # Errors
 /// `DataCorruption`: the bytes are no valid response.
 pub(crate) fn read_answer<R: Request>(frame: &Bytes, version: i16) -> Result<R::Response, Error> {
-    decode_response::<R::Response>(frame, version).map(|(_, response)| response).map_err(|error| {
+    decode::<R::Response>(frame, version).map_err(|error| {
         let what = format!("the response to {} version {version} cannot be decoded", api_name::<R>());
         Error::because(ErrorKind::DataCorruption, what, error)
     })
+}
+
+fn decode<R: Response>(frame: &Bytes, version: i16) -> Result<R, DecodeError> {
+    // The memory for fetches is reserved in advance.
+    let is_fetch = matches!(R::API_KEY, ApiKey::FETCH | ApiKey::SHARE_FETCH);
+    let Some(header_version) = R::API_KEY.response_header_version(version).filter(|_| !is_fetch) else {
+        return decode_response(frame, version).map(|(_, response)| response);
+    };
+    let limit = frame.len().saturating_mul(ELEMENT_BYTES_PER_BYTE).saturating_add(EXTRA_ELEMENT_BYTES);
+    let mut reader = Reader::with_element_limit(frame, limit);
+    ResponseHeader::decode(&mut reader, header_version)?;
+    let response = R::decode(&mut reader, version)?;
+    reader.finish().map(|()| response)
 }
 
 #[cfg(test)]
