@@ -19,10 +19,10 @@ use std::{
 };
 
 use load::{Load, load_with};
-use ottla_storage::{Random, SeededRandom};
+use ottla_storage::{BLOCK, Random, SeededRandom};
 use ottla_storage_local::{Options, Sorting};
 use ottla_sweep::sample_or_full;
-use ottla_testing_internal::{Forgets, NOTHING};
+use ottla_testing_internal::{Data, Forgets, NOTHING, Op};
 use verify::try_cut;
 
 const ROOT: &str = "/data";
@@ -106,6 +106,12 @@ fn a_power_cut_loses_nothing_while_the_wal_is_erased() {
     }
 }
 
+/// Whether a header in the WAL was overwritten with zeros.
+fn has_erased(load: &Load) -> bool {
+    let mut in_wal = load.record.iter().filter(|(_, path)| path.extension().is_some_and(|it| it == "wal"));
+    in_wal.any(|(op, _)| matches!(op, Op::Write { at: 0, data: Data::Bytes(it), .. } if **it == [0; BLOCK]))
+}
+
 fn cut_at_random(options: &Options, full_seeds: u64) {
     let (seeds, images) = match std::env::var("OTTLA_POWER_CUTS") {
         Ok(count) => (count.parse::<u64>().unwrap().div_ceil(100), 100),
@@ -116,6 +122,7 @@ fn cut_at_random(options: &Options, full_seeds: u64) {
         let logs = [4, 24, 6, 2][seed as usize % 4];
         let loads = load_with(options, seed, logs, 360);
         assert!(options.sorting == Sorting::ByLoad || loads.iter().any(|it| harness::has_sealed(&it.record)));
+        assert!(options.erasure_interval.as_secs() > 0 || loads.iter().any(has_erased));
         let failures = try_images(&loads, images, seed, NOTHING, false);
         let shown: Vec<_> = failures.iter().take(5).collect();
         assert!(failures.is_empty(), "{} of {images} images, seed {seed}: {shown:#?}", failures.len());
