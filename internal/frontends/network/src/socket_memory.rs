@@ -53,7 +53,7 @@ impl SocketMemory {
     }
 }
 
-/// By default, each slow client holds up to 4 MiB of
+/// Limits the unsent bytes of a socket. By default, each slow client holds up to 4 MiB of
 /// buffers or of page cache, which the kernel cannot reclaim. Bytes in flight do not count, so distant clients stay fast.
 #[cfg(target_os = "linux")]
 fn limit_unsent(socket: &TcpStream, bytes: usize) {
