@@ -109,7 +109,10 @@ fn a_locked_user_loses_its_connections_and_all_permissions_until_the_denies_are_
     assert_eq!(connect().try_publish(&message), 0x87);
     shell.check("ottla acl remove --user ann --deny --yes >/dev/null 2>&1", "");
     assert_eq!(connect().try_publish(&message), 0);
-    shell.check("ottla user lock CN=device,O=shop --yes", "Locked out CN=device,O=shop.\n");
+    shell.check(
+        "ottla user lock CN=device,O=shop --yes",
+        "warning: no password, permission or connection had the name CN=device,O=shop, [..]\nLocked out CN=device,O=shop.\n",
+    );
     shell.check("ottla user lock ANONYMOUS --yes 2>&1 | grep -c 'is a super user' || true", "1\n");
 }
 

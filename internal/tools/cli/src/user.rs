@@ -9,7 +9,7 @@ use std::{
 
 use ottla_client::{
     Admin,
-    admin::{Acl, AclOperation, AclResourceType, ConfigResource, ScramMechanism, UserChange},
+    admin::{Acl, AclFilter, AclOperation, AclResourceType, ConfigResource, ScramMechanism, UserChange},
 };
 use ottla_lean::LeanSort;
 use ottla_security::{CLUSTER, Flaw};
@@ -196,8 +196,17 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
         }
         Command::Lock { name, consent } => {
             let name = name.strip_prefix("User:").unwrap_or(&name);
+            let acls = admin.describe_acls(AclFilter::all()).await?;
+            let is_known = users.iter().any(|it| it.name == name)
+                || acls.iter().any(|it| it.principal.strip_prefix("User:") == Some(name));
             deny_everything(name, consent, admin).await?;
-            let Some(_) = disconnect(name, admin, context).await? else { return Ok(()) };
+            let Some(closed) = disconnect(name, admin, context).await? else { return Ok(()) };
+            if !is_known && closed == 0 {
+                terminal::note(&format!(
+                    "warning: no password, permission or connection had the name {name}, so check it. \
+                     By default, a certificate's name is its whole subject, such as CN=device-7,O=shop."
+                ));
+            }
             Outcome::Locked(name.into())
         }
         Command::Remove { name, consent } => {
