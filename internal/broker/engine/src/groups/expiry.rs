@@ -12,7 +12,9 @@ use std::{collections::HashSet, sync::Arc};
 
 use ottla_coordinator::{consumer::Topics as _, share::ShareGroup};
 use ottla_records::TopicId;
-use ottla_storage::{Expirable, Expired, Expiry, GroupKind, OffsetKey, StateStoreError};
+use ottla_storage::{
+    Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, OffsetKey, StateStoreError,
+};
 
 use super::{
     error::GroupError,
@@ -190,15 +192,18 @@ async fn forget_unused_share_group(groups: &Groups, id: &str, expiry: Expiry) ->
         return Ok(());
     }
     let Some(row) = store.load_group(id).await?.map(|it| it.row) else { return Ok(()) };
-    // Release 0.5 has stored no time.
     if row.empty_since.is_some_and(|it| it > expiry.cutoff()) || !store.shares(id, None).await?.is_empty() {
         return Ok(());
     }
-    let epoch = row.epoch;
     let forget = groups.ask(id, move |group, step, requester| {
         // Each join and each reset since the check has raised the epoch.
-        if group.machine_as::<ShareGroup>().is_some_and(|it| it.epoch().0 == epoch) {
+        let is_unchanged = group.machine_as::<ShareGroup>().is_some_and(|it| it.epoch().0 == row.epoch);
+        if is_unchanged && row.empty_since.is_some() {
             let _ = group.delete(step);
+        } else if is_unchanged {
+            // Release 0.5 has stored no time, so the retention begins now.
+            let row = GroupRow { empty_since: Some(expiry.now), ..row };
+            step.outcome.changes.push(GroupChange::PutGroup(row));
         }
         drop(requester.send(Ok(())));
     });

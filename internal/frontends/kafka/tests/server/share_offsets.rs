@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_lean::task::block_thread_on;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -17,7 +18,7 @@ use ottla_protocol::{
         share_group_heartbeat::ShareGroupHeartbeatRequest,
     },
 };
-use ottla_storage::{Clock, ManualClock, SystemClock};
+use ottla_storage::{Clock, GroupChange, GroupKind, GroupRow, GroupStore, ManualClock, SystemClock};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
@@ -129,4 +130,26 @@ fn only_a_share_group_without_positions_and_settings_expires() {
         Vec::from_iter(listed.iter().map(|it| it.group_id.as_str().to_owned()))
     };
     assert!(eventually(|| groups() == ["positioned", "q", "young"]), "{:?}", groups());
+}
+
+#[test]
+fn the_retention_of_a_share_group_of_release_0_5_begins_when_the_broker_finds_it() {
+    let clock = Arc::new(ManualClock::at(SystemClock::new().wall().0));
+    let settings = &["offsets.retention.check.interval.ms=20", "offsets.retention.minutes=1"];
+    let storage = MemoryStorage::new(MemoryOptions::default());
+    let row = GroupRow {
+        id: "old".into(),
+        kind: GroupKind::Share,
+        epoch: 1,
+        protocol_type: "share".into(),
+        state: r#"{"version":1}"#.into(),
+        empty_since: None,
+    };
+    block_thread_on(storage.groups().change_groups(vec![GroupChange::PutGroup(row)])).unwrap();
+    let broker = TestBroker::over(storage, &Setup { clock: clock.clone(), settings, ..Setup::default() });
+    let stored = || block_thread_on(broker.broker().storage().groups().load_group("old")).unwrap();
+    clock.advance(Duration::from_secs(1));
+    assert!(eventually(|| stored().is_some_and(|it| it.row.empty_since == Some(clock.wall()))));
+    clock.advance(Duration::from_secs(61));
+    assert!(eventually(|| stored().is_none()));
 }
