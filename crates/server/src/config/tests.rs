@@ -754,7 +754,7 @@ fn tokens_and_certificates_that_can_name_a_super_user_get_a_warning() {
     let warnings = |more: &str| {
         let start = "listeners=SSL://127.0.0.1:1,SASL_SSL://127.0.0.1:2\nsuper.users=User:admin\nssl.client.auth=required";
         let args = flags(|args| args.config = Some("a.properties".into()));
-        load(&args, &Fake::with_file(&format!("{start}\n{more}"))).unwrap().warnings().join("\n")
+        load(&args, &Fake::with_file(format!("{start}\n{more}"))).unwrap().warnings().join("\n")
     };
     let tokens = "sasl.enabled.mechanisms=PLAIN,OAUTHBEARER";
     assert!(warnings(tokens).contains("a token with the name \"admin\" is a super user"));

@@ -213,7 +213,8 @@ async fn aborted_records_stay_hidden_after_the_loss_of_a_segments_row() {
 #[tokio::test(start_paused = true)]
 async fn aborted_records_stay_hidden_after_the_loss_of_an_unmerged_markers_row() {
     // A broker may run between the loss and the repair, store the state, and see the producer's next transaction.
-    let cases: [(Option<&[Act]>, &[Act], &[i64]); 6] = [
+    type Acts = &'static [Act];
+    let cases: [(Option<Acts>, Acts, &[i64]); 6] = [
         (None, &[], &[]),
         (None, &[Write(1), Commit(1)], &[4]),
         (Some(&[]), &[], &[]),
