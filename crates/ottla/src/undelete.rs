@@ -26,8 +26,8 @@ use ottla_storage_bucket::{
 
 use crate::{args::UndeleteArgs, bucket, progress, serve::raise_file_limit, storage};
 
-const UNLISTED: &str = "A deletion appears in the list within a few seconds, and never if version 0.4.0 has made it. \
-                        With --at TIME, the command brings back any topic as it was at that time.";
+const UNLISTED: &str = "A deletion appears in the list within a few seconds. \
+                        With --at TIME, the command brings back any topic as it was at that time, also one that the list lacks.";
 
 /// The two kinds have different exit codes.
 enum UndeleteError {

@@ -49,7 +49,7 @@ const TWO_PRIMARIES: Fault = Fault {
     code: "database-has-two-primaries",
     severity: Status::Problem,
     what: "Several hosts of the database take writes.",
-    why: "Brokers without a bucket, and those of version 0.2.0, could split the cluster.",
+    why: "Brokers without a bucket could split the cluster.",
     fix: "Stop the former primary, and make it a standby.",
 };
 const NOT_DURABLE: Fault = Fault {
@@ -85,7 +85,7 @@ const DELETION_IS_LATE: Fault = Fault {
     severity: Status::Warning,
     what: "Old objects are not deleted.",
     why: "The storage grows for ever.",
-    fix: "Read the brokers' logs. If brokers of 0.2.0 have a longer delay, give it here in OTTLA_SET_CLUSTER_DELETION_DELAY_MS.",
+    fix: "Read the brokers' logs.",
 };
 const CANNOT_CLEAN: Fault = Fault {
     code: "bucket-cannot-be-cleaned",

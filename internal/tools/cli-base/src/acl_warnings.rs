@@ -4,7 +4,7 @@ use ottla_client::admin::{Acl, AclPattern, AclResourceType};
 use ottla_security::{Flaw, Network, Pattern};
 
 /// The protocol does not tell whether a broker applies the permissions for a network.
-pub const OLD_BROKERS: &str = "Ottla up to 0.3.0 and Kafka before 4.4 ignore permissions for networks";
+pub const OLD_BROKERS: &str = "older brokers, such as Kafka before 4.4, ignore permissions for networks";
 
 /// The principal of the ACLs in which `ottla mirror` notes what it has copied. They are its state, and no permissions.
 pub const MIRROR_NOTES: &str = "User:ottla-mirror-notes";

@@ -61,7 +61,7 @@ impl Reader<'_> {
         let container = self.container;
         if server_file::may_be_left_over(container) {
             self.findings.warn(format!(
-                "the broker reads {}. If Ottla 0.4.0 has generated that file, delete it",
+                "the broker reads {}. If an older Ottla has generated that file, delete it",
                 server_file::USUAL_PATH
             ));
         }

@@ -226,5 +226,5 @@ fn confluent_locals_listener_needs_no_protocol() {
 fn an_unmarked_file_in_a_volume_is_reported() {
     let started = Setup::new(&[]).mount("/opt/kafka/config").file(USUAL_PATH, "num.partitions=2").launch();
     assert_eq!(started.get("num.partitions"), Some("2"));
-    assert!(started.warnings.contains("If Ottla 0.4.0 has generated"));
+    assert!(started.warnings.contains("If an older Ottla has generated"));
 }
