@@ -130,13 +130,16 @@ fn run(context: &mut Context, step: &Step, append_rate: Option<f64>) -> Result<F
         disk::small_writes(&context.options.dir, PROBE).doing("measure the disk")
     };
     let before = small_writes()?;
+    let mark = context.sleeper.mark()?;
     let run = (step.row.run)(context, step.kind);
+    let stops = context.sleeper.since(mark)?;
     let cleared = context.clear(step.kind);
     if let (Err(_), Err(failure), Kind::Running(_)) = (&run, &cleared, step.kind) {
         eprintln!("topics remain: {failure}");
     }
     let mut figures = run?;
     cleared?;
+    figures.set_stops("run.", stops);
     let after = small_writes()?;
     for (when, (p50, p99)) in [("before", before), ("after", after)] {
         figures.set(format!("disk_{when}.durable_4k_p50_ms"), p50.as_secs_f64() * 1e3);
@@ -170,14 +173,14 @@ mod tests {
     fn brokers_take_turns_to_be_first_and_shared_rows_stay_together() {
         let expected = [
             "0 kafka burst",
-            "0 kafka start",
+            "0 kafka rebalance",
             "0 ottla burst",
-            "0 ottla start",
+            "0 ottla rebalance",
             "1 ottla burst",
-            "1 ottla start",
+            "1 ottla rebalance",
             "1 kafka burst",
         ];
-        assert_eq!(check(&["start", "burst"], &[Kind::Kafka, Kind::Ottla], 2), expected);
+        assert_eq!(check(&["rebalance", "burst"], &[Kind::Kafka, Kind::Ottla], 2), expected);
     }
 
     #[test]
@@ -191,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_broker_gets_only_the_rows_that_can_measure_it() {
-        let steps = check(&["burst", "hot-fetch", "start"], &[Kind::KafkaFlush, Kind::Running("mine")], 1);
+        let steps = check(&["burst", "hot-fetch", "compaction"], &[Kind::KafkaFlush, Kind::Running("mine")], 1);
         assert_eq!(steps, ["0 kafka-flush burst", "0 mine burst", "0 mine hot-fetch"]);
     }
 }

@@ -30,7 +30,7 @@ pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Re
             let mut page = newer::add_rows(page, results, machine, options);
             let steps = runner::plan(&summary::main_rows(), &summary::COLUMNS, options.passes);
             if !options.is_limited() && !results.any_failed() && steps.iter().all(|step| results.has(step)) {
-                page = with_summary(&page, &summary_section(results, &options.output)?);
+                page = with_summary(&page, &summary_section(results, options)?);
             }
             page
         }
@@ -79,7 +79,7 @@ fn whole_page(
          {throughput}{latency}{tables}",
         days = results.days(all),
         missing = missing(results, all),
-        summary = summary_section(results, dir)?,
+        summary = summary_section(results, options)?,
         losses = summary::table(results, &summary::losses(results)),
         setup = setup(results, machine, options),
         verdicts = summary::verdicts(results),
@@ -94,13 +94,14 @@ fn whole_page(
 }
 
 /// Replaces the plot of the summary, and returns the text below its heading.
-fn summary_section(results: &Results, dir: &Path) -> Result<String> {
+fn summary_section(results: &Results, options: &Options) -> Result<String> {
     Ok(format!(
         "Ottla acknowledges a record when it is on the disk. Apache Kafka with its defaults does so earlier. *Kafka with flush* has\n\
-         `log.flush.interval.messages=1`, and is as durable as Ottla. These figures are from one run {}.\n\
-         A broker has no latency at a rate that it could not keep up with.\n\n{}{}",
+         `log.flush.interval.messages=1`, and is as durable as Ottla. Each figure is the median of {} passes {}, in which the brokers took turns.\n\
+         A broker has no latency at a rate that it could not keep up with. The last column has the [stolen time](METHOD.md#stops-of-the-machine) of the three brokers.\n\n{}{}",
+        options.passes,
         results.days(&summary::main_rows()),
-        image(dir, "summary", "Ottla against Kafka in the main rows", plots::summary(results))?,
+        image(&options.output, "summary", "Ottla against Kafka in the main rows", plots::summary(results))?,
         summary::table(results, &summary::headlines(results)),
     ))
 }

@@ -13,18 +13,22 @@ use crate::rows::{self, Row};
 /// The brokers in the summary.
 pub const COLUMNS: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
 /// The row, the figure and the description of each figure of the summary.
-const MAIN: [(&str, &str, &str); 8] = [
-    ("sustained", "mb_per_s", "produce, 16 KiB batches"),
-    ("followed", "mb_per_s", "produce with consumers, 16 KiB batches"),
-    ("small-batches", "requests_per_s", "produce, 100-byte requests, 64 clients"),
-    ("latency", "10000.p50_ms", "p50 produce latency at 10,000 requests/s"),
-    ("latency", "10000.p99_ms", "p99 produce latency at 10,000 requests/s"),
-    ("transactions", "requests_per_s", "transactions, 16 producers"),
-    ("start", "empty.first_ack_ms", "startup, until the first record"),
+const MAIN: [(&str, &str, &str); 11] = [
+    ("sustained", "mb_per_s", "write batches of 16 KiB"),
+    ("small-batches", "requests_per_s", "write single records, 64 clients"),
+    ("transactions", "requests_per_s", "commit transactions, 16 producers"),
+    ("backlog-full", "mb_per_s", "read a backlog of 6 partitions"),
+    ("backlog-burst", "mb_per_s", "read a burst to 64 partitions at once"),
+    ("latency", "1000.p50_ms", "latency at 1,000 writes/s, p50"),
+    ("latency", "1000.p99_ms", "latency at 1,000 writes/s, p99"),
+    ("latency", "10000.p50_ms", "latency at 10,000 writes/s, p50"),
+    ("latency", "10000.p99_ms", "latency at 10,000 writes/s, p99"),
+    ("start", "empty.first_ack_ms", "start, until the first record"),
     ("idle", "idle_resident_mib", "memory when idle"),
 ];
 /// The main figures of the other rows that measure Kafka. The page lists those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 48] = [
+const IF_LOST: [(&str, &str, &str); 47] = [
+    ("followed", "mb_per_s", "produce with consumers, 16 KiB batches"),
     ("sustained-wide", "mb_per_s", "produce, 16 KiB batches, 256 partitions"),
     ("sustained-large", "mb_per_s", "batches of 1 MB, sustained"),
     ("one-in-flight", "16k.p50_ms", "one request of 16 KiB at a time, p50"),
@@ -47,8 +51,6 @@ const IF_LOST: [(&str, &str, &str); 48] = [
     ("delivery", "delivered_p50_ms", "from producer to consumer, p50"),
     ("cold-fetch", "mb_per_s", "fetches from the disk"),
     ("backlog-paced", "records_per_s", "reading a backlog that was written at 20 MB/s"),
-    ("backlog-full", "records_per_s", "reading a backlog that was written at full speed"),
-    ("backlog-burst", "records_per_s", "reading a burst to 64 partitions"),
     ("large-fetch", "fresh.requests", "round trips with fetches of 16 MiB"),
     ("waiting-fetches", "1mib.broker_cpu_us_per_request", "CPU time per batch while 30 fetches wait"),
     ("idle-consumers", "idle.cpu_percent", "CPU time for 150 idle consumers"),
@@ -94,6 +96,17 @@ impl Headline {
         let ratio = median(Kind::Ottla)? / median(over)?;
         Some(if self.figure.ends_with("_per_s") { ratio } else { 1.0 / ratio }).filter(|it| it.is_normal())
     }
+
+    /// The stolen time of each broker while this figure was measured, or else during its whole run.
+    fn stolen(&self, results: &Results) -> String {
+        let case = &self.figure[..self.figure.rfind('.').map_or(0, |dot| dot + 1)];
+        let of = |kind| {
+            let median = |prefix| results.median(self.row, kind, &format!("{prefix}stolen_percent"));
+            let percent = results.median(self.row, kind, self.figure).and(median(case).or(median("run.")));
+            percent.map_or("–".to_owned(), |percent| format!("{percent:.1}"))
+        };
+        COLUMNS.map(of).join(" / ")
+    }
 }
 
 /// The figures of the summary that were measured.
@@ -133,9 +146,10 @@ pub fn table(results: &Results, headlines: &[Headline]) -> String {
             Some(times) => format!("{}x better", digits(times)),
             None => "–".to_owned(),
         });
+        cells.push(headline.stolen(results));
         body.push(cells);
     }
-    markdown(&[&[""][..], &COLUMNS.map(label), &["Ottla against Kafka"]].concat(), &body)
+    markdown(&[&[""][..], &COLUMNS.map(label), &["Ottla against Kafka", "stolen time in %"]].concat(), &body)
 }
 
 /// How many requirements are met, and a table of the others.
@@ -190,6 +204,21 @@ mod tests {
                 "{row} {figure}"
             );
         }
+    }
+
+    #[test]
+    fn the_stolen_time_is_that_of_the_figure() {
+        let kafka = [("1000.p50_ms", 1.0), ("1000.stolen_percent", 0.5), ("run.stolen_percent", 9.0)];
+        let results = Results::new(256.0)
+            .with("latency", Kind::Kafka, &kafka)
+            .with("latency", Kind::KafkaFlush, &[("run.stolen_percent", 3.0)])
+            .with("latency", Kind::Ottla, &[("1000.p50_ms", 1.0), ("run.stolen_percent", 2.0)]);
+        assert_eq!(Headline::new(("latency", "1000.p50_ms", "")).stolen(&results), "0.5 / – / 2.0");
+    }
+
+    #[test]
+    fn kafka_runs_every_pass_of_the_summary() {
+        assert!(main_rows().iter().all(|row| !row.has(rows::Trait::KafkaOnce)));
     }
 
     #[test]
