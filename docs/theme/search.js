@@ -2,7 +2,7 @@
 // A section also gains a share of its page's total score, so the main page of a subject beats a page that only touches it.
 
 const USER_PAGE = /^(docs\/(?!internals\/)|examples\/)/;
-const SHARE_OF_PAGE = 0.1;
+const SHARE_OF_PAGE = 0.2;
 const searchByScore = elasticlunr.Index.prototype.search;
 
 /**
