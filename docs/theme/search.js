@@ -5,19 +5,17 @@ const USER_PAGE = /^(docs\/(?!internals\/)|examples\/)/;
 const SHARE_OF_PAGE = 0.2;
 const searchByScore = elasticlunr.Index.prototype.search;
 
-/**
- * @param {string} query
- * @param {object} options
- * @returns {{ ref: string, score: number }[]}
- */
+/** @type {(result: SearchResult) => string} */
+const pageOf = (result) => window.search.doc_urls[result.ref]?.split("#")[0] ?? "";
+
+/** @type {(result: SearchResult) => number} */
+const rankOf = (result) => (USER_PAGE.test(pageOf(result)) ? 0 : 1);
+
 elasticlunr.Index.prototype.search = function (query, options) {
   /** @type {Map<string, number>} */
   const totals = new Map();
   const results = searchByScore.call(this, query, options);
-  for (const result of results) {
-    result.page = window.search.doc_urls[result.ref].split("#")[0];
-    totals.set(result.page, (totals.get(result.page) ?? 0) + result.score);
-  }
-  for (const result of results) result.score += SHARE_OF_PAGE * totals.get(result.page);
-  return results.sort((a, b) => USER_PAGE.test(b.page) - USER_PAGE.test(a.page) || b.score - a.score);
+  for (const result of results) totals.set(pageOf(result), (totals.get(pageOf(result)) ?? 0) + result.score);
+  for (const result of results) result.score += SHARE_OF_PAGE * (totals.get(pageOf(result)) ?? 0);
+  return results.sort((a, b) => rankOf(a) - rankOf(b) || b.score - a.score);
 };
