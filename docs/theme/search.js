@@ -11,6 +11,7 @@ const pageOf = (result) => window.search.doc_urls[result.ref]?.split("#")[0] ?? 
 /** @type {(result: SearchResult) => number} */
 const rankOf = (result) => (USER_PAGE.test(pageOf(result)) ? 0 : 1);
 
+/** @type {typeof searchByScore} */
 elasticlunr.Index.prototype.search = function (query, options) {
   /** @type {Map<string, number>} */
   const totals = new Map();
