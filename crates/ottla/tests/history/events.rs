@@ -21,7 +21,7 @@ pub const COMPACTED: Partition = ("compacted", 0);
 pub const ORDERED: &str = "small-segments";
 pub const VIEW: Partition = ("view", 0);
 
-/// A transaction. Its number is also the offset that it commits for the group of its producer.
+/// A transaction. Its number identifies the offset that it commits for the group of its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnId {
     pub producer: u32,

@@ -185,9 +185,13 @@ impl Connection<'_> {
 
     pub fn send_offset(&mut self, who: &Identity, txn: TxnId) -> Outcome {
         let (topic, partition_index) = CONSUMED;
-        let committed_offset = txn.number.into();
-        let partitions =
-            vec![TxnOffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }];
+        // The metadata has the number, because a crash with `durability=os` moves an offset back to the end of its log.
+        let partitions = vec![TxnOffsetCommitRequestPartition {
+            partition_index,
+            committed_offset: 0,
+            committed_metadata: Some(txn.number.to_string().into()),
+            ..Default::default()
+        }];
         let request = TxnOffsetCommitRequest {
             transactional_id: who.name.clone(),
             group_id: who.name.clone(),
@@ -233,7 +237,7 @@ impl Connection<'_> {
         })
     }
 
-    /// The committed offset of a producer's group, or 0.
+    /// The number of the transaction whose offset a producer's group has, or 0.
     pub fn fetch_offset(&mut self, producer: u32, require_stable: bool) -> Outcome<u32> {
         let (topic, index) = CONSUMED;
         let topic = OffsetFetchRequestTopic {
@@ -248,7 +252,8 @@ impl Connection<'_> {
             ..Default::default()
         };
         self.call(7, request, |response| match response.topics.first().map(|topic| &topic.partitions[0]) {
-            Some(found) => (found.error_code, u32::try_from(found.committed_offset).unwrap_or(0)),
+            Some(found) if found.committed_offset < 0 => (found.error_code, 0),
+            Some(found) => (found.error_code, found.metadata.as_ref().unwrap().as_str().parse().unwrap()),
             None => (response.error_code, 0),
         })
     }

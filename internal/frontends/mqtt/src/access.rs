@@ -7,7 +7,7 @@ use ottla_engine::{
     rules::{Client, Operation, ResourceKind},
 };
 use ottla_mqtt_protocol::Connect;
-use ottla_network::{Login, Probation};
+use ottla_network::{Login, Probation, free_handshake_slots};
 
 use crate::{
     permissions::{Identity, USER_LEVEL},
@@ -34,7 +34,7 @@ impl Server {
         // Guesses that wait must not keep the other clients of their address from their handshakes.
         let is_slowed = attempt.is_slowed(user);
         if is_slowed {
-            probation.free_slots();
+            free_handshake_slots(probation);
         }
         let is_correct = tokio::select! {
             biased;

@@ -51,7 +51,7 @@ pub use frame_memory::{
 };
 pub use gate::Gate;
 pub use passwords::{Attempt, PasswordHash, Passwords};
-pub use probation::{HANDSHAKE_TIME_MAX, Probation, Probations};
+pub use probation::{HANDSHAKE_TIME_MAX, Probation, Probations, free_handshake_slots};
 pub use read_size::ReadSize;
 pub use socket_memory::SocketMemory;
 pub use sockets::next_connection;
@@ -59,7 +59,7 @@ pub use spool::{SPOOL_AFTER, SPOOL_PIECE_BYTES, Spool, Spooled, Unspooled};
 pub use stream::{Reader, Stream, Writer};
 pub use thread::NetworkThread;
 pub use threads::{Network, NetworkConfig, Server, Threads};
-pub use tls::{HandshakeError, Tls};
+pub use tls::{HandshakeError, Tls, accept_tls};
 pub use tokens::{TokenCheck, TokenUser};
 pub use turns::Login;
 pub use when_woken::when_woken;

@@ -133,13 +133,8 @@ impl Probation {
     pub fn pass(&self) {
         if !self.has_passed.swap(true, Ordering::Relaxed) {
             self.ledger.lock().remove(self.id);
-            self.free_slots();
+            free_handshake_slots(self);
         }
-    }
-
-    /// Lets a waiting connection begin. This one's memory still counts, so the caller must watch for [`failure`](Self::failure).
-    pub fn free_slots(&self) {
-        *self.slots.lock() = [None, None];
     }
 
     /// Whether the client has authenticated.
@@ -155,6 +150,11 @@ impl Probation {
             Err(_) => "the client did not authenticate in time",
         }
     }
+}
+
+/// Lets a waiting connection begin. This one's memory still counts, so the caller must watch for [`Probation::failure`].
+pub fn free_handshake_slots(probation: &Probation) {
+    *probation.slots.lock() = [None, None];
 }
 
 impl Drop for Probation {

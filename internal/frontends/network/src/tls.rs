@@ -53,28 +53,38 @@ impl Tls {
         self.certificate.read().clone()
     }
 
-    /// Does the handshake. Returns the stream, and the user if the client has a certificate.
+    /// Calls [`accept_tls`] without a limit for the socket's buffers. Programs of earlier releases can reach this method.
     #[boxed(?Send)]
     pub async fn accept(
         &self,
         stream: TcpStream,
         probation: Arc<Probation>,
-        headroom: &Headroom,
     ) -> Result<(Stream, Option<String>), HandshakeError> {
-        let acceptor = TlsAcceptor::from(self.config());
-        let memory = SocketMemory::new(&stream, headroom);
-        let stream =
-            Box::new(acceptor.accept(TlsSocket { stream, memory, probation, ahead: BytesMut::new() }).await?);
-        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let Some(certificate) = certificates.first() else { return Ok((Stream::tls(stream), None)) };
-        let subject = distinguished_name(certificate);
-        match subject.as_ref().and_then(|subject| self.names.apply(subject)) {
-            Some(name) => Ok((Stream::tls(stream), Some(name))),
-            None => Err(HandshakeError::Refused(format!(
-                "no rule of ssl.principal.mapping.rules fits the subject {:?}",
-                subject.unwrap_or_default()
-            ))),
-        }
+        accept_tls(self, stream, probation, &Headroom::default()).await
+    }
+}
+
+/// Does the handshake. Returns the stream, and the user if the client has a certificate.
+#[boxed(?Send)]
+pub async fn accept_tls(
+    tls: &Tls,
+    stream: TcpStream,
+    probation: Arc<Probation>,
+    headroom: &Headroom,
+) -> Result<(Stream, Option<String>), HandshakeError> {
+    let acceptor = TlsAcceptor::from(tls.config());
+    let memory = SocketMemory::new(&stream, headroom);
+    let stream =
+        Box::new(acceptor.accept(TlsSocket { stream, memory, probation, ahead: BytesMut::new() }).await?);
+    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let Some(certificate) = certificates.first() else { return Ok((Stream::tls(stream), None)) };
+    let subject = distinguished_name(certificate);
+    match subject.as_ref().and_then(|subject| tls.names.apply(subject)) {
+        Some(name) => Ok((Stream::tls(stream), Some(name))),
+        None => Err(HandshakeError::Refused(format!(
+            "no rule of ssl.principal.mapping.rules fits the subject {:?}",
+            subject.unwrap_or_default()
+        ))),
     }
 }
 

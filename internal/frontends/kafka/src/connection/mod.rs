@@ -23,7 +23,7 @@ use std::{
 };
 
 use ottla_budget::as_own_holder;
-use ottla_network::{FrameBuffer, HandshakeError, Stream, Tls, when_woken};
+use ottla_network::{FrameBuffer, HandshakeError, Stream, Tls, accept_tls, when_woken};
 use ottla_protocol::{ApiKey, DecodeErrorKind, RequestHeader};
 use tokio::{
     net::TcpStream,
@@ -118,7 +118,7 @@ pub(crate) async fn serve(
             Some((tls, probation)) => {
                 // In a box, so that the state of the handshake does not enlarge the task of every connection.
                 let (stream, user) = tokio::select! {
-                    accepted = Box::pin(tls.accept(socket, probation.clone(), &limits.memory.headroom)) => accepted.map_err(Ended::in_handshake)?,
+                    accepted = Box::pin(accept_tls(tls, socket, probation.clone(), &limits.memory.headroom)) => accepted.map_err(Ended::in_handshake)?,
                     () = &mut stopping => return Ok(()),
                 };
                 session.secured(user.as_deref());

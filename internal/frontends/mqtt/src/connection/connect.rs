@@ -9,7 +9,7 @@ use ottla_engine::{
     rules::ANONYMOUS,
 };
 use ottla_mqtt_protocol::{Connect, Property, Reason, Version, encode, websocket::PONG};
-use ottla_network::{Accepted, HANDSHAKE_TIME_MAX, HandshakeError, Probation, Stream, Tls};
+use ottla_network::{Accepted, HANDSHAKE_TIME_MAX, HandshakeError, Probation, Stream, Tls, accept_tls};
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
@@ -132,13 +132,13 @@ async fn read_connect(
     let headroom = headroom(server.broker().env());
     let (stream, certified) = match tls {
         None => (Stream::plain(socket, headroom), None),
-        Some(tls) => {
-            Box::pin(tls.accept(socket, probation.clone(), headroom)).await.map_err(|error| match error {
+        Some(tls) => Box::pin(accept_tls(tls, socket, probation.clone(), headroom)).await.map_err(
+            |error| match error {
                 HandshakeError::Io(_) => Ending::Left,
                 HandshakeError::NoTls => refused("this port needs TLS".into()),
                 HandshakeError::Refused(why) => refused(format!("the TLS handshake failed: {why}")),
-            })?
-        }
+            },
+        )?,
     };
     let (mut input, mut output) = (Input::new(stream.reader), Output::new(stream.writer, &server.memory));
     let (mut foreign_origin, mut may_upgrade) = (None, true);
