@@ -1,6 +1,6 @@
 //! `ottla storage delete-topics`: deletes topics while no broker runs, all of them or none.
 //!
-//! It only marks them. The next start removes the rest, as it does after a crash during a deletion.
+//! It only marks them, and notes their groups. The next start removes the rest, as it does after a crash during a deletion.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -9,10 +9,12 @@ use std::{
 };
 
 use ottla_engine::{
-    is_internal,
+    is_internal, note_offline_deletion,
     settings::{DELETION_PROTECTION, TopicSettings},
 };
-use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StateStoreError, TopicRow, TopicState, TopicStore};
+use ottla_storage::{
+    Clock, ORDER_TOPIC, ORDER_VIEW, StateStoreError, SystemClock, TopicRow, TopicState, TopicStore,
+};
 use ottla_storage_tools::{IdleState, IdleStateError};
 use thiserror::Error;
 
@@ -44,10 +46,12 @@ pub fn run(data: &Path, names: &[String], is_confirmed: bool) -> Result<(), Dele
 
 async fn delete(data: &Path, names: &[String], is_confirmed: bool) -> Result<(), DeletionError> {
     let state = IdleState::open(data)?;
-    let rows = state.topics().load().await?;
+    let stores = state.stores();
+    let rows = stores.load().await?;
     let chosen = choose(&rows, names)?;
     if is_confirmed {
-        state.topics().mark_all_deleting(chosen.iter().map(|topic| topic.id).collect()).await?;
+        note_offline_deletion(stores, stores, &chosen, SystemClock::new().wall()).await?;
+        stores.mark_all_deleting(chosen.iter().map(|topic| topic.id).collect()).await?;
     }
     let verb = if is_confirmed { "deleted" } else { "would delete" };
     for topic in chosen {

@@ -108,6 +108,7 @@ pub use security::{
 };
 
 pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
+pub use notebook::note_offline_deletion;
 pub use notices::{Notices, quoted};
 pub use offsets_topic::{OffsetsTopic, REFRESH_INTERVAL};
 /// The settings of brokers, topics and groups.

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// How long a count waits for other leaders and for reads, and then how long it waits for the store.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 /// How many groups are listed at a time. An id can have 32 KiB.
 const GROUP_PAGE: usize = 64;
 /// A case names this many losses of a group.
@@ -360,7 +360,7 @@ async fn places_of(env: &Env, group: &GroupListing) -> Result<Places, StateStore
 }
 
 /// While the result is held, the logs of other leaders have bounds and can be read, unless their leader has not answered.
-async fn follow(env: &Env, logs: Vec<&Arc<dyn Log>>) -> Vec<Following> {
+pub(crate) async fn follow(env: &Env, logs: Vec<&Arc<dyn Log>>) -> Vec<Following> {
     let (ownership, deadline, mut followed) = (&env.ownership, Instant::now() + PATIENCE, Vec::new());
     let foreign = logs.into_iter().filter(|log| !ownership.leads(log));
     for question in Vec::from_iter(foreign.map(|log| ownership.peers().follow(log.id()))) {

@@ -176,11 +176,11 @@ async fn a_power_cut_moves_groups_back_to_the_end_of_unsynced_records() {
         assert_eq!((offsets, members, codes(&conditions).as_str()), expected);
     }
 
-    // No offset shows how far this member has read.
+    // This crash has lost nothing.
     let (storage, conditions, _) = open(RealDisk::new(false), uncommitted.path(), &fixture::options());
     let members = storage.groups().load_group("workers").await.unwrap().unwrap().members.len();
     storage.close().await.unwrap();
-    assert_eq!((members, codes(&conditions).as_str()), (0, ""));
+    assert_eq!((members, codes(&conditions).as_str()), (1, ""));
 }
 
 #[tokio::test]

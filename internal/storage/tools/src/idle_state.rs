@@ -8,7 +8,8 @@ use std::{
 };
 
 use ottla_storage::{
-    AccessMark, IfMarked, SecurityChange, SecurityRows, SecurityStore, StateStoreError, TopicStore, UserRow,
+    AccessMark, GroupStore, IfMarked, SecurityChange, SecurityRows, SecurityStore, SettingStore,
+    StateStoreError, TopicStore, UserRow,
 };
 use ottla_storage_files::{
     data_dir::{DirLock, write_access},
@@ -76,8 +77,8 @@ impl IdleState {
         &self.state
     }
 
-    /// The next start removes the logs of the topics that are marked as deleted here.
-    pub fn topics(&self) -> &impl TopicStore {
+    /// The topics, groups and settings. The next start removes the logs of the topics that are marked as deleted here.
+    pub fn stores(&self) -> &(impl TopicStore + GroupStore + SettingStore) {
         &self.state
     }
 

@@ -1,17 +1,28 @@
 //! Commits, fetches and deletes offsets. They exist only as rows, and the group in memory decides who may use them.
 
+use std::{collections::HashSet, sync::Arc};
+
 use ottla_coordinator::{classic, consumer::Topics as _};
 use ottla_lean::boxed;
-use ottla_records::TopicId;
+use ottla_records::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
-use tokio::sync::oneshot;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
 
 use super::{
     claims::{CommitClaim, FetchClaim},
     classic_group::remove_members,
+    description::Subscription,
     error::GroupError,
     group::CONSUMER,
     handle::Groups,
+};
+use crate::{
+    Topic,
+    losses::{PATIENCE, follow},
+    read::first_after,
 };
 
 /// The reason for [`Groups::restart_at`].
@@ -21,6 +32,28 @@ pub(crate) enum Restart {
     Undelete,
     /// The group always moves in all partitions, because a consumer may leave its group while its topic is missing.
     NewTopic,
+}
+
+/// A record is recent for this long: the clients' default `max.poll.interval.ms`, during which a busy member may not have seen it.
+const RECENT_MS: i64 = 300_000;
+
+/// An offset that the broker commits for a group.
+pub(super) fn plain_row(
+    topic: &Topic,
+    key: OffsetKey,
+    offset: Offset,
+    committed_at: TimestampMs,
+) -> OffsetRow {
+    let (topic_name, leader_epoch) = (topic.name.clone(), LeaderEpoch::NONE);
+    OffsetRow {
+        key,
+        topic_name,
+        offset,
+        leader_epoch,
+        metadata: String::new(),
+        committed_at,
+        expires_at: None,
+    }
 }
 
 impl Groups {
@@ -73,6 +106,7 @@ impl Groups {
         why: Restart,
     ) -> Result<bool, GroupError> {
         let present = self.fetch_offsets(group, None, offsets.iter().map(|it| it.key).collect()).await?;
+        let starts = self.safe_starts(group, &offsets).await?;
         let (sender, begun) = oneshot::channel();
         let reset = self.parts().awaited(group, &offsets);
         self.ask_classic(group, move |group, step, token| {
@@ -81,11 +115,17 @@ impl Groups {
             }
             let subscription = group.machine.subscription(&step.context.settings);
             let mut members = Vec::new();
-            if offsets.first().is_some_and(|it| subscription.may_have(&it.topic_name)) {
+            // A pattern may not have matched the new topic yet.
+            if why == Restart::NewTopic
+                || offsets.first().is_some_and(|it| subscription.may_have(&it.topic_name))
+            {
                 members = group.machine.describe(&step.topics()).into_committers();
             }
             if members.is_empty() && why == Restart::Undelete {
                 offsets.retain(|row| present.iter().any(|it| it.key == row.key));
+            }
+            if !members.is_empty() {
+                offsets.extend(starts);
             }
             let parts = &step.context.parts;
             let stored = parts.catalog.while_topics_stay(|topics| {
@@ -115,6 +155,35 @@ impl Groups {
             self.parts().hold_records(reset).await;
         }
         Ok(had_members)
+    }
+
+    /// Offsets for the partitions of the group's other topics that lack a commit. A member that joins again could start at their end.
+    ///
+    /// Only a partition without older records gets one. In the others, the right offset depends on the member's `auto.offset.reset`.
+    #[boxed]
+    async fn safe_starts(&self, group: &str, moved: &[OffsetRow]) -> Result<Vec<OffsetRow>, GroupError> {
+        let subscription =
+            self.run(group, |group, step| Ok(group.machine.subscription(&step.context.settings)));
+        let Subscription::Topics(names) = subscription.await? else { return Ok(Vec::new()) };
+        let (env, topics, mut starts) = (&self.parts().env, self.parts().catalog.topics(), Vec::new());
+        let (now, deadline) = (env.clock.wall(), Instant::now() + PATIENCE);
+        let recent = TimestampMs(now.0.saturating_sub(RECENT_MS));
+        let is_other = |topic: &&Arc<Topic>| moved.first().is_none_or(|it| it.key.topic != topic.id);
+        for topic in names.iter().filter_map(|name| topics.named(name)).filter(is_other) {
+            let keys = Vec::from_iter((0..topic.partitions.len() as i32).map(|it| topic.offset_key(it)));
+            let rows = self.store().read_offsets(group, keys.clone()).await?;
+            let committed: HashSet<_> = rows.iter().filter(|it| it.offset.0 >= 0).map(|it| it.key).collect();
+            let open = keys.into_iter().zip(&topic.partitions).filter(|(key, _)| !committed.contains(key));
+            let open = Vec::from_iter(open);
+            let _followed = follow(env, open.iter().map(|it| it.1).collect()).await;
+            for (key, log) in open {
+                let first = timeout_at(deadline, first_after(log, recent)).await.ok().flatten();
+                if let Some(offset) = first.filter(|it| it.0 >= 0 && *it == log.bounds().log_start) {
+                    starts.push(plain_row(topic, key, offset, now));
+                }
+            }
+        }
+        Ok(starts)
     }
 
     /// Calls `store` if the sender may commit these offsets. The group cannot change in between, so commits reach the

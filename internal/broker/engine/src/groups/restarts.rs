@@ -6,12 +6,17 @@
 use std::sync::Arc;
 
 use ottla_lean::boxed;
-use ottla_records::{LeaderEpoch, Offset};
-use ottla_storage::{GroupKind, OffsetRow};
+use ottla_records::Offset;
+use ottla_storage::GroupKind;
 
 use super::{
-    description::Subscription, error::GroupError, handle::Groups, offsets::Restart, parts::GroupParts,
-    scheduler::stored_subscription, settings::GroupSettings,
+    description::Subscription,
+    error::GroupError,
+    handle::Groups,
+    offsets::{Restart, plain_row},
+    parts::GroupParts,
+    scheduler::stored_subscription,
+    settings::GroupSettings,
 };
 use crate::{
     Topic,
@@ -44,15 +49,8 @@ pub(super) async fn restart_readers(groups: &Groups) -> Result<(), GroupError> {
     parts.controller.catch_up().await?;
     let mut outcome = Ok(());
     for (reader, topic) in due(parts) {
-        let row = |partition| OffsetRow {
-            key: topic.offset_key(partition as i32),
-            topic_name: topic.name.clone(),
-            offset: Offset::ZERO,
-            leader_epoch: LeaderEpoch::NONE,
-            metadata: String::new(),
-            committed_at: parts.env.clock.wall(),
-            expires_at: None,
-        };
+        let now = parts.env.clock.wall();
+        let row = |partition| plain_row(&topic, topic.offset_key(partition as i32), Offset::ZERO, now);
         let rows = (0..topic.partitions.len()).map(row).collect();
         match groups.restart_at(&reader.group, rows, Restart::NewTopic).await {
             Ok(_) => tracing::info!(

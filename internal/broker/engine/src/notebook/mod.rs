@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `pages` | the contents, and the changes to them |
 //! | `notes` | stores a text in the store of settings |
+//! | `offline` | notes a deletion of topics while no broker runs |
 //!
 //! Invariant: a change shows at once, even while the store cannot take it. A full disk is a likely cause of losses.
 
 mod notes;
+mod offline;
 mod pages;
 
 use std::{mem, sync::Arc};
@@ -15,13 +17,14 @@ use std::{mem, sync::Arc};
 use ottla_storage::{StateStoreError, Storage};
 use parking_lot::{Mutex, MutexGuard};
 
+pub use self::offline::note_offline_deletion;
+use self::pages::NOTE;
 pub(crate) use self::{
     notes::Notes,
     pages::{Basis, Change, Deletion, GroupKey, Loss, LossCause, Pages, PairKey, Reader, Tracked},
 };
 use crate::Ownership;
 
-const NOTE: &str = "consumers";
 /// While the store fails, further changes stay only in memory.
 const PENDING_MAX: usize = 10_000;
 
@@ -70,8 +73,7 @@ impl Notebook {
         }
         let mut stored = Pages::default();
         let change = |text: Option<&str>| {
-            // A later version may have written something else. The worst result is that the operator hears of a fault again.
-            stored = text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+            stored = Pages::read(text);
             changes.iter().for_each(|it| stored.apply(it));
             serde_json::to_string(&stored).ok().filter(|_| !changes.is_empty())
         };

@@ -6,6 +6,8 @@ use ottla_health::consumers::{DAY_MS, Habit, WARNING_MS, Wait};
 use ottla_records::{LogId, TopicId, crc::crc32c};
 use serde::{Deserialize, Serialize};
 
+/// The name under which the pages are stored.
+pub(super) const NOTE: &str = "consumers";
 /// The most entries of each kind. Together they take less than 1 MiB.
 const LOSSES_MAX: usize = 300;
 const ENTRIES_MAX: usize = 1000;
@@ -193,6 +195,11 @@ impl Reader {
 impl Pages {
     pub(crate) fn has_no_losses(&self) -> bool {
         self.losses.is_empty() && self.counted.is_empty()
+    }
+
+    /// A later version may have written something else. The worst result is that the operator hears of a fault again.
+    pub(super) fn read(text: Option<&str>) -> Self {
+        text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
     }
 
     pub(super) fn apply(&mut self, change: &Change) {

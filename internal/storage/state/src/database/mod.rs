@@ -294,16 +294,21 @@ impl StateDb {
         drop(self.delete(move |db| topics::log_is_gone(db, log)));
     }
 
-    /// Moves committed offsets back to the `ends` of their logs, and returns their number. The members of all groups must join
-    /// again, because a member can have read lost records without committing them. This blocks.
+    /// Moves committed offsets back to the `ends` of their logs, and returns their number. This blocks.
+    ///
+    /// If there are any, the members of all groups must join again, because their own positions may be ahead too. Otherwise the
+    /// members stay: most crashes lose nothing, and a member that joins again can start at the end of a partition without a commit.
     pub fn rewind_offsets(
         &self,
         ends: HashMap<LogId, Offset>,
         now: TimestampMs,
     ) -> Result<usize, StateStoreError> {
         block_thread_on(self.request(move |db| {
-            groups::remove_all_members(db, now)?;
-            offsets::rewind(db, &ends)
+            let moved = offsets::rewind(db, &ends)?;
+            if moved > 0 {
+                groups::remove_all_members(db, now)?;
+            }
+            Ok(moved)
         }))
     }
 

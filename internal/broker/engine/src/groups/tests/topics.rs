@@ -3,6 +3,7 @@
 use consumer::Pattern;
 
 use super::*;
+use crate::groups::Restart;
 
 /// Sends heartbeats of the group's only member until it has this many partitions.
 async fn until_assigned(fixture: &Fixture, partitions: usize) {
@@ -102,6 +103,50 @@ async fn a_member_of_kip_848_begins_a_topic_that_was_created_again_at_its_start(
     fixture.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
     delete_orders(&fixture).await;
     assert_eq!(create_orders_again(&fixture).await, [Some(0); 2]);
+}
+
+#[tokio::test]
+async fn a_member_with_a_pattern_must_join_again_although_the_pattern_has_not_matched_the_new_topic() {
+    let fixture = Fixture::new().await;
+    let pattern = Some(fixture.groups.resolve(None, "none.*").await);
+    let elsewhere = Heartbeat { topics: Some(Vec::new()), pattern, ..heartbeat(0, true) };
+    fixture.groups.consumer_heartbeat(GROUP, None, elsewhere).await.unwrap();
+    let restarted = fixture.groups.restart_at(GROUP, vec![fixture.offset(0, 0)], Restart::NewTopic).await;
+    assert!(restarted.unwrap(), "the member stays");
+}
+
+#[tokio::test]
+async fn a_restarted_group_keeps_its_place_in_other_topics_without_a_commit() {
+    let fixture = Fixture::new().await;
+    let other = fixture.create("other", 2).await;
+    let keys = vec![other.offset_key(0), other.offset_key(1)];
+    let committed = OffsetRow { key: keys[1], topic_name: other.name.clone(), ..fixture.offset(0, 5) };
+    fixture.groups.commit_despite_members(GROUP, vec![committed]).await.unwrap();
+    let both = Heartbeat { topics: Some(vec!["orders".into(), "other".into()]), ..heartbeat(0, true) };
+    fixture.groups.consumer_heartbeat(GROUP, None, both).await.unwrap();
+    delete_orders(&fixture).await;
+    create_orders_again(&fixture).await;
+    let rows = fixture.groups.fetch_offsets(GROUP, None, keys).await.unwrap();
+    assert_eq!(Vec::from_iter(rows.iter().map(|it| it.offset.0)), [0, 5]);
+}
+
+#[tokio::test]
+async fn a_deletion_without_a_broker_notes_the_groups_of_the_topic() {
+    let fixture = Fixture::new().await;
+    let member = fixture.alone().await;
+    fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await.unwrap();
+    let (storage, env) = (fixture.broker.storage(), fixture.broker.env());
+    let rows = storage.topics().load().await.unwrap();
+    let doomed = Vec::from_iter(rows.iter().filter(|it| it.name == "orders"));
+    crate::note_offline_deletion(storage.groups(), storage.settings(), &doomed, env.clock.wall())
+        .await
+        .unwrap();
+    let text = crate::load_note(env, "consumers").await.unwrap().unwrap();
+    let pages: crate::notebook::Pages = serde_json::from_str(&text).unwrap();
+    let losses = pages.losses.iter().map(|it| (it.group.as_deref(), it.is_partial));
+    assert_eq!(Vec::from_iter(losses), [(Some(GROUP), true)]);
+    assert_eq!(Vec::from_iter(pages.readers.iter().map(|it| &*it.group)), [GROUP]);
+    assert_eq!(Vec::from_iter(pages.deleted_topics.iter().map(|it| &*it.name)), ["orders"]);
 }
 
 #[tokio::test]

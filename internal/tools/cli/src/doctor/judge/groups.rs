@@ -44,7 +44,7 @@ const OFFSETS_DELETED: Fault = Fault {
     what: "Records were deleted before a group read them.",
     why: "They are lost to the group. With auto.offset.reset=latest, it also skips all records that \
           remain.",
-    fix: "Raise the topic's retention. Stop the members, and continue at the oldest record:",
+    fix: "Raise the topic's retention or the disk's size. Stop the members, and continue at the oldest record:",
 };
 const OFFSETS_PAST_END: Fault = Fault {
     code: "offsets-past-end",
