@@ -50,7 +50,11 @@ async fn delete(data: &Path, names: &[String], is_confirmed: bool) -> Result<(),
     let rows = stores.load().await?;
     let chosen = choose(&rows, names)?;
     if is_confirmed {
-        note_offline_deletion(stores, stores, &chosen, SystemClock::new().wall()).await?;
+        let now = SystemClock::new().wall();
+        note_offline_deletion(stores, stores, &chosen, now).await?;
+        for topic in chosen.iter().filter(|topic| !topic.settings.contains_key(ORDER_TOPIC)) {
+            state.note_deletion(topic.id, now);
+        }
         stores.mark_all_deleting(chosen.iter().map(|topic| topic.id).collect()).await?;
     }
     let verb = if is_confirmed { "deleted" } else { "would delete" };

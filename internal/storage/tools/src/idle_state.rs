@@ -7,12 +7,14 @@ use std::{
     sync::Arc,
 };
 
+use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     AccessMark, GroupStore, IfMarked, SecurityChange, SecurityRows, SecurityStore, SettingStore,
     StateStoreError, TopicStore, UserRow,
 };
 use ottla_storage_files::{
     data_dir::{DirLock, write_access},
+    file_names::BUCKET_FILE,
     repair_swap,
 };
 use ottla_storage_local::{
@@ -80,6 +82,13 @@ impl IdleState {
     /// The topics, groups and settings. The next start removes the logs of the topics that are marked as deleted here.
     pub fn stores(&self) -> &(impl TopicStore + GroupStore + SettingStore) {
         &self.state
+    }
+
+    /// Lets a continuous backup list this topic for an undelete. Call it just before the topic is marked as deleted.
+    pub fn note_deletion(&self, topic: TopicId, now: TimestampMs) {
+        if self.dir.join(BUCKET_FILE).exists() {
+            self.state.note_deletion(topic, now);
+        }
     }
 
     /// Adds these passwords, or replaces them. `stored` is the present content of [`security`](Self::security).
