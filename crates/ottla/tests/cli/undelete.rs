@@ -94,6 +94,29 @@ impl Site {
 }
 
 #[test]
+fn a_topic_that_was_deleted_without_a_broker_is_reported_and_comes_back() {
+    let site = Site::new(&[]);
+    site.change(
+        "ottla topic create orders; seq 3 | ottla produce orders; ottla consume orders --group billing -n 1",
+    );
+    let Site { shell, web: Web { broker, dir, .. } } = site;
+    broker.stop(Signal::TERM);
+    let output = shell.run(&format!(
+        "ottla storage delete-topics --data $(dirname $(find {} -name state.db)) orders --yes",
+        dir.path().display()
+    ));
+    assert_eq!(output.trim_end(), "deleted orders (partitions: 1)");
+    let bucket = format!("--bucket=file://{}", shell.dir.path().join("bucket").display());
+    let web = Web::start_in(dir, &[&bucket, "--set=bucket.interval.ms=100", "--listen=127.0.0.1:0"]);
+    Site { shell, web }.check(
+        "eventually '{ ottla doctor || true; } | grep \"billing: topic orders was deleted with an unknown number\"'
+        eventually 'ottla storage undelete bucket | grep orders'
+        ottla storage undelete bucket orders >/dev/null; ottla consume orders --group billing -n 2",
+        "2\n3",
+    );
+}
+
+#[test]
 fn a_deleted_topic_comes_back_with_its_offsets_settings_and_groups() {
     let site = Site::after(
         "ottla topic create orders -p 3 --set retention.ms=30d --set max.message.bytes=123456

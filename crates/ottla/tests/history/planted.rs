@@ -125,11 +125,12 @@ fn shows_offsets_before_the_commit() {
     let last = AtomicI64::new(-1);
     expect(&[Rule::UncommittedOffset], |message| {
         if let Some(request) = message.downcast_ref::<TxnOffsetCommitRequest>() {
-            last.fetch_max(request.topics[0].partitions[0].committed_offset, Ordering::Relaxed);
+            let number = request.topics[0].partitions[0].committed_metadata.as_ref().unwrap();
+            last.fetch_max(number.as_str().parse().unwrap(), Ordering::Relaxed);
         } else if let Some(response) = message.downcast_mut::<OffsetFetchResponse>() {
-            let offset = &mut response.topics[0].partitions[0].committed_offset;
-            if *offset > 0 {
-                *offset = last.load(Ordering::Relaxed);
+            let found = &mut response.topics[0].partitions[0];
+            if found.committed_offset >= 0 {
+                found.metadata = Some(last.load(Ordering::Relaxed).to_string().into());
             }
         }
     });
