@@ -194,7 +194,8 @@ mod tests {
 
     #[test]
     fn a_broker_gets_only_the_rows_that_can_measure_it() {
-        let steps = check(&["burst", "hot-fetch", "compaction"], &[Kind::KafkaFlush, Kind::Running("mine")], 1);
+        let steps =
+            check(&["burst", "hot-fetch", "compaction"], &[Kind::KafkaFlush, Kind::Running("mine")], 1);
         assert_eq!(steps, ["0 kafka-flush burst", "0 mine burst", "0 mine hot-fetch"]);
     }
 }

@@ -1,6 +1,6 @@
 //! Adds single rows to an existing RESULTS.md.
 //!
-//! Invariant: no figure of the full run changes, and no table mixes two runs. A newer row has a section of its
+//! Invariant: no figure of the full run changes, and no table mixes two runs. A single row has a section of its
 //! own at the end of the page, which names its day, binary, machine and options.
 
 use ottla_bench_harness::machine::Machine;
@@ -8,10 +8,12 @@ use ottla_bench_harness::machine::Machine;
 use super::{Results, table::table};
 use crate::{options::Options, rows};
 
-const HEADING: &str = "\n## Newer measurements\n";
+const HEADING: &str = "\n## Separate measurements\n";
 const INTRODUCTION: &str = "\nThese rows were measured by themselves. Each names its day and its binary. The sections from *Other losses* to *Rows*\n\
     do not include them.\n";
 const SECTION: &str = "\n### ";
+/// Ends the title of a row that ran without limits.
+const UNLIMITED: &str = " by itself";
 
 /// Returns `page` with the rows of this call. A row with a failed run is left out, so its earlier figures stay.
 pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options: &Options) -> String {
@@ -27,7 +29,7 @@ pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options:
         let title = match (options.machine, options.disk_limit) {
             (Some(machine), _) => format!("{} on the {} machine", row.name, machine.name),
             (None, Some(rates)) => format!("{} at {rates}", row.name),
-            (None, None) => format!("{} by itself", row.name),
+            (None, None) => format!("{}{UNLIMITED}", row.name),
         };
         let body = format!(
             "{}. Measured {}.\n\n{}\n<details><summary>Binary, machine and options</summary>\n\n\
@@ -39,6 +41,17 @@ pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options:
             options.summary(),
         );
         page = with_section(&page, row.name, &title, &body);
+    }
+    page
+}
+
+/// Adds those sections of the `old` page that a full run does not measure: the rows with a limited machine or disk.
+pub fn keep_limited(mut page: String, old: &str) -> String {
+    let separate = old.split_once(HEADING).map_or("", |(_, separate)| separate);
+    for (title, body) in separate.split(SECTION).skip(1).filter_map(|section| section.split_once("\n\n")) {
+        if let Some((row, _)) = title.split_once(' ').filter(|_| !title.ends_with(UNLIMITED)) {
+            page = with_section(&page, row, title, body);
+        }
     }
     page
 }
@@ -55,7 +68,7 @@ fn with_section(page: &str, row: &str, title: &str, body: &str) -> String {
         sections.push(&section);
         let (heading, anchor) =
             (format!("{SECTION}{row}\n"), title.to_lowercase().replace(' ', "-").replace('/', ""));
-        full = full.replace(&heading, &format!("{heading}\nNewer figures: [{title}](#{anchor}).\n"));
+        full = full.replace(&heading, &format!("{heading}\nSee also [{title}](#{anchor}).\n"));
     }
     format!("{full}{HEADING}{INTRODUCTION}{SECTION}{}", sections.join(SECTION))
 }
@@ -89,12 +102,19 @@ mod tests {
         let page = check(&page, "--rows steady --disk-limit 125", "second", &on_day(2.0));
         let page = check(&page, "--rows steady", "third", &on_day(3.0));
         let (full, newer) = page.split_once(HEADING).unwrap();
-        let links = "Newer figures: [steady at 125 MB/s](#steady-at-125-mbs).\n\n\
-                     Newer figures: [steady by itself](#steady-by-itself).\n\nKafka";
+        let links = "See also [steady at 125 MB/s](#steady-at-125-mbs).\n\n\
+                     See also [steady by itself](#steady-by-itself).\n\nKafka";
         assert_eq!(full, PAGE.replace("Kafka", links));
         let [_, plain, limited] = Vec::from_iter(newer.split(SECTION))[..] else { panic!("{newer}") };
         assert!(plain.contains("on 1970-01-03") && plain.contains("Ottla: third"), "{plain}");
         assert!(limited.contains("on 1970-01-02") && limited.contains("Ottla: second"), "{limited}");
+    }
+
+    #[test]
+    fn a_full_run_keeps_only_the_rows_with_limits() {
+        let limited = check(PAGE, "--rows steady --disk-limit 125", "first", &on_day(1.0));
+        let both = check(&limited, "--rows steady", "second", &on_day(2.0));
+        assert_eq!(keep_limited(PAGE.to_owned(), &both), limited);
     }
 
     #[test]

@@ -34,10 +34,11 @@ pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Re
             }
             page
         }
+        Ok(old) => newer::keep_limited(whole_page(results, &all, machine, options)?, &old),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             return Err(error).doing(format_args!("read {}", path.display()));
         }
-        _ => whole_page(results, &all, machine, options)?,
+        Err(_) => whole_page(results, &all, machine, options)?,
     };
     fs::write(&path, text.trim_end().to_owned() + "\n").doing(format_args!("write {}", path.display()))?;
     eprintln!("wrote {}", path.display());

@@ -14,20 +14,22 @@ use crate::rows::{self, Row};
 pub const COLUMNS: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
 /// The row, the figure and the description of each figure of the summary.
 const MAIN: [(&str, &str, &str); 11] = [
-    ("sustained", "mb_per_s", "write batches of 16 KiB"),
+    ("backlog-full", "written_mb_per_s", "write 750 MB with franz-go"),
     ("small-batches", "requests_per_s", "write single records, 64 clients"),
     ("transactions", "requests_per_s", "commit transactions, 16 producers"),
-    ("backlog-full", "mb_per_s", "read a backlog of 6 partitions"),
-    ("backlog-burst", "mb_per_s", "read a burst to 64 partitions at once"),
+    ("backlog-full", "mb_per_s", "read those 750 MB with franz-go"),
+    ("backlog-burst", "mb_per_s", "read a fresh burst from 64 partitions"),
     ("latency", "1000.p50_ms", "latency at 1,000 writes/s, p50"),
     ("latency", "1000.p99_ms", "latency at 1,000 writes/s, p99"),
-    ("latency", "10000.p50_ms", "latency at 10,000 writes/s, p50"),
-    ("latency", "10000.p99_ms", "latency at 10,000 writes/s, p99"),
+    ("latency", "5000.p50_ms", "latency at 5,000 writes/s, p50"),
+    ("latency", "5000.p99_ms", "latency at 5,000 writes/s, p99"),
     ("start", "empty.first_ack_ms", "start, until the first record"),
     ("idle", "idle_resident_mib", "memory when idle"),
 ];
 /// The main figures of the other rows that measure Kafka. The page lists those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 47] = [
+const IF_LOST: [(&str, &str, &str); 49] = [
+    ("sustained", "mb_per_s", "produce, 16 KiB batches"),
+    ("latency", "10000.p99_ms", "latency at 10,000 writes/s, p99"),
     ("followed", "mb_per_s", "produce with consumers, 16 KiB batches"),
     ("sustained-wide", "mb_per_s", "produce, 16 KiB batches, 256 partitions"),
     ("sustained-large", "mb_per_s", "batches of 1 MB, sustained"),
@@ -99,7 +101,8 @@ impl Headline {
 
     /// The stolen time of each broker while this figure was measured, or else during its whole run.
     fn stolen(&self, results: &Results) -> String {
-        let case = &self.figure[..self.figure.rfind('.').map_or(0, |dot| dot + 1)];
+        let kinds = ["mb_per_s", "requests_per_s", "records_per_s", "p50_ms", "p99_ms", "first_ack_ms"];
+        let case = kinds.iter().find_map(|kind| self.figure.strip_suffix(kind)).unwrap_or("run.");
         let of = |kind| {
             let median = |prefix| results.median(self.row, kind, &format!("{prefix}stolen_percent"));
             let percent = results.median(self.row, kind, self.figure).and(median(case).or(median("run.")));
