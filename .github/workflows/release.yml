@@ -50,9 +50,6 @@ jobs:
       - name: Compare the version with the tag
         if: github.event_name == 'push'
         run: test "$("$BINARY" --version)" = "ottla ${GITHUB_REF_NAME#v}"
-      - name: Check that the API of the release is listed
-        if: github.event_name == 'push' && !contains(github.ref_name, '-')
-        run: test -e ".ci/api/listings/${GITHUB_REF_NAME#v}.txt" && test ! -s .ci/api/listings/unreleased.txt
       - name: Produce, kill and consume
         run: packaging/smoke "$BINARY"
       - run: packaging/archive "$BINARY" target/assets

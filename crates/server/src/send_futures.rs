@@ -1,5 +1,5 @@
-//! Programs pass these futures to `tokio::spawn`, so they must stay `Send`. `.ci/check-api` cannot see that for a plain
-//! `async fn`, so the compiler checks it here.
+//! Programs pass these futures to `tokio::spawn`, so they must stay `Send`. The signature of a plain `async fn` does
+//! not say so, so the compiler checks it here.
 
 use ottla_client::{
     Admin, Consumer, GroupConsumer, Kafka, KafkaBuilder, Producer, ShareConsumer, TransactionalProducer,

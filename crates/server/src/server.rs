@@ -96,8 +96,8 @@ impl Server {
 
     /// The engine, with its topics and settings.
     ///
-    /// Its released methods keep working, but it is not meant to gain new ones. In new code, configure the server with
-    /// [`Builder`](crate::Builder), and use it through `ottla-client`.
+    /// Its methods may change in any release. Prefer to configure the server with
+    /// [`Builder`](crate::Builder), and to use it through `ottla-client`.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.started.broker
     }

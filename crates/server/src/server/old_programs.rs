@@ -55,7 +55,6 @@ async fn a_topic_says_whether_it_can_be_trimmed() {
     assert!(internal.check_trimmable().unwrap_err().to_string().contains("internal topic"));
 }
 
-/// `.ci/check-api` cannot see these methods, because rustdoc's JSON lacks `impl dyn Log`.
 #[tokio::test]
 async fn a_log_keeps_the_methods_of_its_trait_object() {
     let server = start().await;

@@ -359,7 +359,6 @@ pub struct Read {
 }
 
 /// A storage may end a read early, to limit its memory or its time, or because the next records are in another place.
-/// These methods are a trait, so that they stay out of the public API.
 pub trait PartialRead {
     /// Set if the pieces end with a whole batch, and a read from this offset should fill the rest of the requested bytes.
     fn continues_at(&self) -> Option<Offset>;

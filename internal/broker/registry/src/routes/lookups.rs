@@ -1,6 +1,4 @@
 //! Lookups for the other parts of the broker, with the permissions and the errors of the routes.
-//!
-//! They are not methods, because each method of [`Registry`] is a part of the public API of `ottla-server`.
 
 use std::sync::Arc;
 
