@@ -106,7 +106,7 @@ public class Programs {
         }
     }
 
-    private static boolean isOurs(String name) { return name.startsWith("compat"); }
+    private static boolean isOurs(String name) { return name.startsWith("compat") || name.startsWith("dlq.compat"); }
 
     /** Looks up the id of a topic, and describes the topic by this id. */
     private static void describeById(String topic) throws Exception {

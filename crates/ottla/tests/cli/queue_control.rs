@@ -1,6 +1,7 @@
 //! `ottla queue list`, `pause`, `purge`, `delete`, and the commands for single dead letters.
 
 use ottla_server::Server;
+use ottla_storage::{PendingRecord, QueueChange, RouteRow};
 use ottla_testing_internal::{TestBroker, eventually};
 
 use super::shell::Shell;
@@ -188,6 +189,60 @@ fn a_deletion_cancels_the_letters_that_have_no_topic() {
     assert!(eventually(|| waiting() == 1));
     shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q.");
     assert_eq!(waiting(), 0);
+}
+
+#[test]
+fn a_deletion_cancels_the_letters_and_retries_that_were_on_their_way() {
+    let (broker, shell) = start(&[]);
+    let (store, topics) = (broker.storage().groups(), broker.broker().topics());
+    // The batches stay in the state between their two commits.
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(broker.broker().delivery().stop());
+    let outgoing = |(topic, origin): (&str, &str)| {
+        let source = format!(">1.0 {} 0 1 0 {origin}", topics.named(topic).unwrap().id).into();
+        let route = RouteRow { topic: topic.into(), partition: 0, has_dead_letters: false, source };
+        QueueChange::Add(
+            route,
+            vec![PendingRecord { due: ottla_records::TimestampMs(0), batch: "batch".into() }],
+        )
+    };
+    let batches = [("dlq.q", "true q"), ("q", "false (retry 2)"), ("dlq.q", "true other")];
+    ottla_client::block_on(store.change_queues(batches.map(outgoing).into())).unwrap();
+    shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q, dlq.q.");
+    let waiting = ottla_client::block_on(broker.broker().delivery().waiting()).unwrap();
+    assert_eq!(Vec::from_iter(waiting.iter().map(|it| (&*it.topic, it.records))), [("dlq.q", 1)]);
+}
+
+/// A group that `ottla queue create` has not set up, and whose first job has failed.
+fn plain_group(bootstrap: impl ToString) -> Shell {
+    let shell = Shell::new(bootstrap);
+    let begin = "ottla topic create q -p 1 >out; ottla group reset-offsets q --share -t q --to 0 -y >out";
+    shell.check(&format!("{begin}; ottla queue dead-letters q"), "The queue has no open dead letters.");
+    shell.check(LIST, "q\tno workers\t0\t0\t0\t0");
+    let fail = format!("echo a | ottla produce q -q; {WORK} --reject-on 1 -- false >out");
+    shell.check(&format!("{fail}; eventually '{LETTERS} 2>log | grep 0:0'"), "0:0\t1\texit code 1\ta");
+    shell
+}
+
+#[test]
+fn in_a_cluster_the_commands_handle_the_letters_of_a_plain_group() {
+    let site = Server::builder().temporary().brokers(3).start_blocking().unwrap();
+    let shell = plain_group(site.bootstrap());
+    shell.check("ottla apply --export 2>log | grep -c dlq", "0\n[exit 1]");
+    shell.check("ottla queue retry q; ottla consume q --until end", "Jobs sent again: 1.\na\na");
+    shell.check("ottla queue delete q -y", "Deleted queue q, and its topics: q, dlq.q.");
+}
+
+#[test]
+fn a_plain_group_that_becomes_a_queue_keeps_its_letters_without_a_limit() {
+    let broker = TestBroker::start(&[]);
+    let shell = plain_group(broker.address());
+    shell.check(&format!("ottla queue create q >out; {LETTERS}"), "0:0\t1\texit code 1\ta");
+    assert_eq!(broker.broker().topics().named("dlq.q").unwrap().settings.retention_age, None);
+    shell.check("ottla apply --export >file; ottla apply file >out; grep -c source file", "0\n[exit 1]");
 }
 
 #[test]

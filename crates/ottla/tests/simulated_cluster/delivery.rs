@@ -205,3 +205,74 @@ fn a_pause_is_refused_while_a_broker_would_ignore_it() {
         assert!(!own.kafka.broker().live_settings().queue_settings("q").is_paused);
     });
 }
+
+/// Creates the topic `name`, and lets a group of that name reject its jobs.
+fn reject_jobs(members: &[Member], name: &str) {
+    create(&members[0], name, 1, json!({}));
+    let topics = vec![AlterShareGroupOffsetsRequestTopic {
+        topic_name: name.to_owned().into(),
+        partitions: vec![Default::default()],
+        ..Default::default()
+    }];
+    let begin =
+        AlterShareGroupOffsetsRequest { group_id: name.to_owned().into(), topics, ..Default::default() };
+    until(|| members.iter().all(|it| it.kafka.broker().topics().named(name).is_some()));
+    until(|| members.iter().any(|it| it.kafka.client().call(0, &begin).error_code == ErrorCode::NONE));
+    until(|| produce(&members[0], name, vec![json!({"value": "job"}); 3]));
+    let mut rejected = 0;
+    until(|| {
+        let post =
+            |action: &str, body| members[0].call("POST", &format!("/api/v1/queues/{name}/{action}"), &body);
+        let answer: Value = post("receive", json!({"max_jobs": 3})).1.parse().unwrap();
+        for job in answer["jobs"].as_array().into_iter().flatten() {
+            rejected += usize::from(post("reject", json!({"receipt": job["receipt"]})).0 < 300);
+        }
+        rejected == 3
+    });
+}
+
+#[test]
+fn deleted_queues_leave_neither_letters_nor_topics() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let members: [Member; 2] = site.start();
+        let broker = members[0].kafka.broker();
+        for round in 0..16 {
+            let (queue, letters) = (format!("q{round}"), format!("dlq.q{round}"));
+            if round % 4 != 0 {
+                create(&members[0], &letters, 1, json!({"errors.deadletterqueue.group.enable": true}));
+                let setting = change("errors.deadletterqueue.topic.name", &letters);
+                site.runtime.block_on(broker.controller().alter_group(&queue, setting, false)).unwrap();
+            }
+            reject_jobs(&members, &queue);
+            let path = format!("/api/v1/groups/{queue}/delete-queue");
+            let (status, answer) = members[0].call("POST", &path, &json!({"topics": [queue, letters]}));
+            assert_eq!(status, 200, "{answer}");
+            let waiting = site.runtime.block_on(broker.delivery().waiting()).unwrap();
+            assert!(waiting.is_empty(), "{waiting:?}");
+        }
+        site.runtime.block_on(broker.controller().catch_up()).unwrap();
+        assert_eq!(broker.topics().all().count(), 0);
+    });
+}
+
+#[test]
+fn letters_wait_while_a_broker_would_not_protect_their_default_topic() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let mut members = Vec::from(site.start::<2>());
+        members.sort_by_key(|it| !it.kafka.broker().ownership().coordinates("q"));
+        // Like release 0.6, the other broker does not know the call.
+        let mut calls = members[1].cluster().serve(PeerService::Engine);
+        site.runtime.spawn(async move {
+            while let Some(call) = calls.recv().await {
+                let _ = call.answer.send("unknown".into());
+            }
+        });
+        reject_jobs(&members, "q");
+        until(|| members[0].get("/api/v1/findings").1.contains("all brokers must be newer than 0.6"));
+        assert!(members[0].kafka.broker().topics().named("dlq.q").is_none());
+        members.truncate(1);
+        until(|| bounds(&members[0], "dlq.q") == Some((0, 3)));
+    });
+}

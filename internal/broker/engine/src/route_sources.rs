@@ -1,4 +1,4 @@
-//! The sources of routes that are not simply the name of a group or a topic. `docs/internals/formats/state.md` describes them.
+//! The sources and targets of routes that are not simply the name of a group or a topic. `docs/internals/formats/state.md` describes them.
 //!
 //! Only routes of scheduled records have such sources, and no topic's name has `#`, `>` or `(`. So no user can forge one.
 
@@ -7,8 +7,39 @@ use std::sync::Arc;
 use ottla_records::{BatchHeader, LogId, Offset, TopicId};
 use ottla_storage::{Destination, Random, Route, RouteRow};
 
+use crate::Topic;
+
 /// The beginning of the source of jobs that are sent again.
 const RETRY: &str = "(retry ";
+/// The beginning of the target of letters for a default dead-letter topic.
+const LETTERS: &str = "(letters of ";
+
+/// The topic of the jobs whose letters go to their group's default topic. Their route has it in place of a target.
+#[derive(Debug, PartialEq)]
+pub(crate) struct JobTopic {
+    pub(crate) name: String,
+    /// Set if the topic's readers need `Read` on other topics too.
+    pub(crate) id: Option<TopicId>,
+}
+
+impl JobTopic {
+    pub(crate) fn of(route: &Route) -> Option<Self> {
+        let Destination::DeadLetters { topic, .. } = &route.destination else { return None };
+        let text = topic.strip_prefix(LETTERS)?.strip_suffix(')')?;
+        Some(match text.split_once(' ') {
+            Some((name, id)) => Self { name: name.into(), id: Some(id.parse().ok()?) },
+            None => Self { name: text.into(), id: None },
+        })
+    }
+
+    /// The target of the letters for the jobs of this topic.
+    pub(crate) fn target(topic: &Topic) -> Arc<str> {
+        match topic.given.origins().next() {
+            Some(_) => format!("{LETTERS}{} {})", topic.name, topic.id).into(),
+            None => format!("{LETTERS}{})", topic.name).into(),
+        }
+    }
+}
 
 /// Describes a batch that has left its route, and may be in its target already. It has a route of its own.
 #[derive(Debug, PartialEq)]

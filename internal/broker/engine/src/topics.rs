@@ -153,6 +153,8 @@ pub struct Topics {
     throttled_bytes: usize,
     /// The sum over all stored topics.
     held_bytes: usize,
+    /// The number of default dead-letter topics.
+    letter_topics: usize,
     /// The internal topics that have no rows. See [`internal`].
     built_in: Arc<[Arc<Topic>]>,
 }
@@ -185,6 +187,7 @@ impl Topics {
             partitions: 0,
             throttled_bytes: 0,
             held_bytes: 0,
+            letter_topics: 0,
             built_in: built_in.into(),
         };
         all.insert(topics);
@@ -234,6 +237,10 @@ impl Topics {
         self.held_bytes
     }
 
+    pub(crate) fn letter_topics(&self) -> usize {
+        self.letter_topics
+    }
+
     pub(crate) fn with_all(&self, topics: impl IntoIterator<Item = Arc<Topic>>) -> Self {
         let mut next = self.clone();
         next.insert(topics);
@@ -247,6 +254,7 @@ impl Topics {
             self.partitions += topic.partitions.len();
             self.throttled_bytes += topic.given.throttled_bytes();
             self.held_bytes += topic.held_bytes();
+            self.letter_topics += usize::from(topic.given.letter_group().is_some());
             if topic.name.contains('.') {
                 self.dotted.insert(names::metric_name(&topic.name), topic.clone());
             }
@@ -268,6 +276,7 @@ impl Topics {
         self.partitions -= topic.partitions.len();
         self.throttled_bytes -= topic.given.throttled_bytes();
         self.held_bytes -= topic.held_bytes();
+        self.letter_topics -= usize::from(topic.given.letter_group().is_some());
         self.dotted.remove(&names::metric_name(&topic.name));
         self.by_name.remove(&topic.name);
     }

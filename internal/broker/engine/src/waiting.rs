@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use ottla_storage::{Destination, QueueChange, Route, StateStoreError};
+use ottla_storage::{Destination, QueueChange, Route};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::{
@@ -36,26 +36,6 @@ impl WaitingRecords {
 
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
-    }
-
-    /// Cancels the dead letters of a group that have not reached their topic.
-    pub(crate) async fn cancel_letters(&self, group: &str) -> Result<(), StateStoreError> {
-        let store = self.env.storage.groups();
-        let routes = store.routes().await?.into_iter().map(|it| it.route);
-        let cancel = |route: Route| {
-            let source = format!("#{:x}", self.env.random.next_u64()).into();
-            QueueChange::Rename(
-                route.to_row(),
-                Route { source, destination: Destination::Cancelled }.to_row(),
-            )
-        };
-        let changes =
-            Vec::from_iter(routes.filter(|it| it.has_dead_letters() && *it.source == *group).map(cancel));
-        if !changes.is_empty() {
-            store.change_queues(changes).await?;
-            self.changed.notify_one();
-        }
-        Ok(())
     }
 
     /// Cancels the scheduled records that have lost both their target and their schedule with these topics. It only renames their

@@ -65,9 +65,11 @@ pub fn describe_topic_with<'a>(
 ) -> impl Iterator<Item = Described> + use<'a> {
     let values = topic::Resolved { topic, broker };
     listed(TOPIC).filter_map(move |setting| {
-        // Only ordered topics and views show these, so that other topics look like Kafka's. Tools that copy settings to
+        // Only the topics that have these show them, so that other topics look like Kafka's. Tools that copy settings to
         // another cluster, such as MirrorMaker 2, leave out read-only ones.
-        let (given, read_only) = (topic.given(setting.name), topic::ORDER_SETTINGS.contains(&setting.name));
+        let given = topic.given(setting.name);
+        let read_only =
+            [topic::ORDER_SETTINGS, topic::LETTER_SETTINGS].as_flattened().contains(&setting.name);
         // Kafka 4.3 does not have these either.
         let is_extra = [
             DEAD_LETTERS_ENABLE,

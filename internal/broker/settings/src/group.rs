@@ -202,7 +202,7 @@ pub struct QueueSettings {
     pub start: StartRule,
     pub isolation: Isolation,
     pub may_renew: bool,
-    /// The topic for dead letters.
+    /// The topic for dead letters, if the group names one. Otherwise the rules say whether the broker chooses one.
     pub dead_letters: Option<Arc<str>>,
     /// Whether dead letters have the keys and values of their records.
     pub copies_records: bool,
@@ -221,6 +221,8 @@ impl QueueSettings {
         let values = Resolved { group, broker };
         let time = |name| Duration::from_millis(values.number(name));
         let dead_letters = text(&values, DEAD_LETTERS_TOPIC);
+        let has_default_topic = group.given(DEAD_LETTERS_TOPIC).is_none();
+        let copies_records = group.given("errors.deadletterqueue.copy.record.enable");
         let backoff = time("share.retry.backoff.ms");
         let record_locks_max = values.number("share.partition.max.record.locks");
         let is_work_queue = values.boolean(WORK_QUEUE);
@@ -239,7 +241,7 @@ impl QueueSettings {
                 overtaken_max: Self::OVERTAKEN_MAX,
                 backoff,
                 backoff_max: time("share.retry.backoff.max.ms").max(backoff),
-                has_dead_letters: dead_letters.is_some(),
+                has_dead_letters: has_default_topic || dead_letters.is_some(),
                 is_work_queue,
             },
             start: text(&values, "share.auto.offset.reset")
@@ -248,7 +250,7 @@ impl QueueSettings {
             isolation: if is_committed { Isolation::Committed } else { Isolation::Uncommitted },
             may_renew: values.boolean("share.renew.acknowledge.enable"),
             dead_letters,
-            copies_records: values.boolean("errors.deadletterqueue.copy.record.enable"),
+            copies_records: copies_records.map_or(has_default_topic, |it| *it == Value::Boolean(true)),
             record_locks_max,
             is_work_queue,
             is_paused: values.boolean(DELIVERY_PAUSED),

@@ -66,8 +66,9 @@ pub use isolation::Isolation;
 pub use mqtt::MqttSettings;
 pub use ottla_budget::{BUDGET_BYTES_MIN, MemoryPlan as MemoryShares};
 pub use queues::{
-    DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, DELIVERY_PAUSED, QueueLimits, SCHEDULE_KEEP_PARTITION,
-    SCHEDULE_TARGET, WAIT_FOR_GROUPS, WAIT_FOR_QUEUES,
+    DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, DELIVERY_PAUSED, LETTER_GROUP, LETTER_SOURCES,
+    LETTER_TOPICS_MAX, QueueLimits, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_GROUPS,
+    WAIT_FOR_QUEUES,
 };
 pub use start_rule::StartRule;
 pub use table::{

@@ -8,6 +8,12 @@ use crate::value::{Value, Values};
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The group setting that names the topic for its dead letters.
 pub const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The topic setting that names the group for which the broker has created a dead-letter topic.
+pub const LETTER_GROUP: &str = "errors.deadletterqueue.source.group";
+/// The topic setting that lists the topics whose jobs are in such a topic.
+pub const LETTER_SOURCES: &str = "errors.deadletterqueue.source.topics";
+/// The broker setting that limits the number of such topics.
+pub const LETTER_TOPICS_MAX: &str = "queue.max.dead.letter.topics";
 /// The topic setting that makes a topic pass its records on when they are due.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
 /// The topic setting that gives a scheduled record the same partition in the target.
@@ -26,6 +32,7 @@ pub struct QueueLimits {
     pub waiting_bytes_max: u64,
     pub dead_letter_prefix: Arc<str>,
     pub creates_dead_letter_topics: bool,
+    pub letter_topics_max: usize,
 }
 
 impl QueueLimits {
@@ -35,6 +42,7 @@ impl QueueLimits {
             waiting_bytes_max: values.number("queue.waiting.bytes"),
             dead_letter_prefix: text(values, "errors.deadletterqueue.topic.name.prefix").unwrap_or_default(),
             creates_dead_letter_topics: values.boolean("errors.deadletterqueue.auto.create.topics.enable"),
+            letter_topics_max: values.number(LETTER_TOPICS_MAX),
         }
     }
 

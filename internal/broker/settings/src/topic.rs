@@ -6,8 +6,8 @@ use ottla_records::{Compression, Level, LogId, TimestampType};
 use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW, Tiering};
 
 use crate::{
-    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_GROUPS,
-    WAIT_FOR_QUEUES,
+    DEAD_LETTERS_ENABLE, DELETION_PROTECTION, LETTER_GROUP, LETTER_SOURCES, SCHEDULE_KEEP_PARTITION,
+    SCHEDULE_TARGET, WAIT_FOR_GROUPS, WAIT_FOR_QUEUES,
     broker::BrokerSettings,
     change::{ENTRY_BYTES, Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
@@ -19,6 +19,8 @@ use crate::{
 
 /// The settings by which an ordered topic and its view name each other. They never change.
 pub(crate) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];
+/// The settings that tie a default dead-letter topic to its group, and protect its letters.
+pub(crate) const LETTER_SETTINGS: [&str; 2] = [LETTER_GROUP, LETTER_SOURCES];
 pub(crate) const DECOMPRESSED_MAX: &str = "max.decompressed.message.bytes";
 /// A lower `segment.bytes` counts as this, which is Kafka 4's minimum. Otherwise each batch could take three files.
 pub const SEGMENT_BYTES_MIN: u32 = 1 << 20;
@@ -110,6 +112,21 @@ impl TopicSettings {
                 return Err(SettingError::FixedAtCreation { name });
             }
         }
+        for name in LETTER_SETTINGS {
+            let Some(old) = self.given(name) else { continue };
+            if matches!(changes, SettingChanges::All(_)) {
+                given.entry(name).or_insert_with(|| old.clone());
+            }
+            let is_kept = match (old, given.get(name)) {
+                (Value::List(old), Some(Value::List(new))) => new.starts_with(old),
+                (old, new) => Some(old) == new,
+            };
+            if !is_kept {
+                let value = given.get(name).map(Value::to_string).unwrap_or_default();
+                let demand = "must keep its value, which protects the topic's dead letters".into();
+                return Err(SettingError::Invalid { name, value, demand });
+            }
+        }
         // A tool that replaces all settings may not know this one.
         if matches!(changes, SettingChanges::All(_)) && self.forbids_deletion() {
             given.entry(DELETION_PROTECTION).or_insert_with(|| Value::Boolean(true));
@@ -156,6 +173,29 @@ impl TopicSettings {
     /// The name of the ordered topic, if this topic is its view.
     pub fn viewed_name(&self) -> Option<&str> {
         self.text(ORDER_TOPIC)
+    }
+
+    /// The label of the group whose default dead-letter topic this is.
+    pub fn letter_group(&self) -> Option<&str> {
+        self.text(LETTER_GROUP)
+    }
+
+    /// The source of the dead letters in each partition. An element that begins with `#` stands for none.
+    pub fn letter_sources(&self) -> &[String] {
+        match self.given(LETTER_SOURCES) {
+            Some(Value::List(sources)) => sources,
+            _ => &[],
+        }
+    }
+
+    /// The topics whose jobs this topic has as dead letters.
+    pub fn job_topics(&self) -> impl Iterator<Item = &str> {
+        self.letter_sources().iter().map(String::as_str).filter(|it| !it.starts_with('#'))
+    }
+
+    /// The other topics on which a reader of this one needs `Read`.
+    pub fn origins(&self) -> impl Iterator<Item = &str> {
+        self.viewed_name().into_iter().chain(self.job_topics())
     }
 
     /// Whether the topic's scheduled records get the same partitions in the target.

@@ -85,8 +85,10 @@ impl Request {
         if self.allows(operation, kind, name) {
             return Ok(());
         }
-        let other =
-            self.broker().catalog().also_affected(operation, kind, name).filter(|_| self.sees(kind, name));
+        let source = self.broker().security().denied_job_topic(self.caller.client(), operation, kind, name);
+        let source = source.filter(|it| self.sees(kind, it)).map(Into::into);
+        let other = self.broker().catalog().also_affected(operation, kind, name).or(source);
+        let other = other.filter(|_| self.sees(kind, name));
         let or_other = other.map(|other| format!(" or on {other:?}; it needs both")).unwrap_or_default();
         let (Caller { principal: user, peer, .. }, operation, resource) =
             (&self.caller, operation.name(), kind.name());

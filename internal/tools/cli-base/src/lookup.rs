@@ -70,6 +70,9 @@ pub const ORDER_VIEW: &str = "order.view";
 pub const ORDER_TOPIC: &str = "order.topic";
 /// The setting of a topic that passes its records on when they are due.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
+/// The topic settings that tie a dead-letter topic that the broker has created to its group, and to the topics of its jobs.
+pub const LETTER_GROUP: &str = "errors.deadletterqueue.source.group";
+pub const LETTER_SOURCES: &str = "errors.deadletterqueue.source.topics";
 /// The topic setting that lets the broker write dead letters to the topic.
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 

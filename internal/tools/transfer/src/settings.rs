@@ -1,9 +1,9 @@
 //! Which settings a topic takes along.
 
 use ottla_engine::settings::{
-    BrokerSettings, DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET,
-    SEGMENT_BYTES_MIN, TIERING_ENABLE, TIMESTAMP_DIFFERENCE, TOPIC, TopicSettings, VALIDATION_SETTINGS,
-    WAIT_FOR_GROUPS, WAIT_FOR_QUEUES, topic_default,
+    BrokerSettings, DEAD_LETTERS_ENABLE, DELETION_PROTECTION, LETTER_GROUP, LETTER_SOURCES,
+    SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, SEGMENT_BYTES_MIN, TIERING_ENABLE, TIMESTAMP_DIFFERENCE, TOPIC,
+    TopicSettings, VALIDATION_SETTINGS, WAIT_FOR_GROUPS, WAIT_FOR_QUEUES, topic_default,
 };
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
 
@@ -84,6 +84,8 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
             SCHEDULE_TARGET | SCHEDULE_KEEP_PARTITION => {
                 "Kafka does not have; it passes no record of this topic on"
             }
+            LETTER_GROUP => "Kafka does not have",
+            LETTER_SOURCES => "Kafka does not have; only the topic's own ACLs protect its dead letters there",
             DELETION_PROTECTION => "Kafka does not have; only ACLs prevent a deletion there",
             WAIT_FOR_GROUPS => "Kafka does not have; its retention deletes unread records",
             WAIT_FOR_QUEUES => "Kafka does not have; its retention deletes unfinished jobs",

@@ -8,9 +8,10 @@ use super::{AddPartitionsError, AlterError, Catalog};
 use crate::{
     PARTITIONS_MAX, Requester, Topic,
     deletions::{delete_records, log_shortened},
+    ownership::{AWAITS_GROUPS, PROTECTS_LETTERS},
     settings::{
-        DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SettingChanges, SettingError, TopicSettings,
-        WAIT_FOR_GROUPS, WAIT_FOR_QUEUES,
+        DELETION_PROTECTION, LETTER_GROUP, LETTER_SOURCES, SCHEDULE_KEEP_PARTITION, SettingChanges,
+        SettingError, TopicSettings, WAIT_FOR_GROUPS, WAIT_FOR_QUEUES,
     },
     topics::partition_bytes,
 };
@@ -29,7 +30,7 @@ impl Catalog {
         let mut given = topic.given.changed(changes)?;
         given.refuse_own_target(name)?;
         self.check_supported(&topic.given, &given)?;
-        self.check_all_await_groups(&topic.given, &given).await?;
+        self.check_known_to_all(&topic.given, &given).await?;
         if let Some(ordered) = topics.viewed_by(topic) {
             given = given.or_retention_of(&self.first_view_settings(
                 ordered,
@@ -104,19 +105,25 @@ impl Catalog {
         Ok(())
     }
 
-    /// A broker of release 0.5 would ignore `retention.wait.for.groups`, and could not start again with it.
-    pub(super) async fn check_all_await_groups(
+    /// An older broker would ignore these settings, and could not start again with them.
+    pub(super) async fn check_known_to_all(
         &self,
         old: &TopicSettings,
         new: &TopicSettings,
     ) -> Result<(), SettingError> {
-        let name = WAIT_FOR_GROUPS;
-        if let (None, Some(value)) = (old.given(name), new.given(name))
-            && let Some(node) = self.env.ownership.broker_that_ignores_groups().await
-        {
-            let demand =
-                format!("all brokers must be newer than 0.5, but broker {node} is older or does not answer");
-            return Err(SettingError::Invalid { name, value: value.to_string(), demand });
+        for (name, call, release) in [
+            (WAIT_FOR_GROUPS, AWAITS_GROUPS, "0.5"),
+            (LETTER_GROUP, PROTECTS_LETTERS, "0.6"),
+            (LETTER_SOURCES, PROTECTS_LETTERS, "0.6"),
+        ] {
+            if let (None, Some(value)) = (old.given(name), new.given(name))
+                && let Some(node) = self.env.ownership.broker_that_lacks(call).await
+            {
+                let demand = format!(
+                    "all brokers must be newer than {release}, but broker {node} is older or does not answer"
+                );
+                return Err(SettingError::Invalid { name, value: value.to_string(), demand });
+            }
         }
         Ok(())
     }

@@ -46,7 +46,7 @@ impl Catalog {
             let checked = self.claim(request, &mut claimed);
             async move {
                 let (partitions, settings) = checked?;
-                self.check_all_await_groups(&TopicSettings::default(), &settings).await?;
+                self.check_known_to_all(&TopicSettings::default(), &settings).await?;
                 self.store_new(request, partitions, settings).await
             }
         }));

@@ -18,7 +18,7 @@ use super::{
     causes::{QUEUE_DEAD_LETTERS, QUEUE_OLD_LETTERS, ROUTE_WITHOUT_OWNER},
 };
 use crate::{
-    delivery::{Obstacle, Waiting, count_open_letters},
+    delivery::{Obstacle, Waiting, count_letters_of},
     live_settings::RouteKey,
     shell,
 };
@@ -71,7 +71,8 @@ fn without_owner(RouteKey { has_dead_letters, target, source }: RouteKey) -> Cas
 
 /// Measures the dead letters that nobody has handled. The cases have no reasons, because those can contain secrets.
 pub(super) async fn measure_letters(monitor: &Monitor) {
-    let counts = count_open_letters(&monitor.delivery, Instant::now() + PATIENCE).await;
+    let groups = monitor.delivery.groups_with_letter_topics();
+    let counts = count_letters_of(&monitor.delivery, groups, Instant::now() + PATIENCE).await;
     let (conditions, now) = (&monitor.env.conditions, monitor.env.clock.wall());
     let (mut new, mut old, mut is_unknown) = (Vec::new(), Vec::new(), false);
     let before = conditions.cases(QUEUE_DEAD_LETTERS.code);

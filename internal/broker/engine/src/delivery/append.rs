@@ -17,7 +17,7 @@ use super::{
 use crate::{
     Topic, TopicRequest,
     records::BatchAppender,
-    route_sources::{Outgoing, is_retry},
+    route_sources::{JobTopic, Outgoing, is_retry},
     settings::DEAD_LETTERS_ENABLE,
 };
 
@@ -166,11 +166,37 @@ impl Delivery {
                 None,
             ) => (topic, *partition),
         };
-        match self.target_of(route).map(|topic| (partition.max(0) % topic.partitions.len() as i32, topic)) {
-            Ok((partition, topic)) if self.env.ownership.leads(&topic.partitions[partition as usize]) => {
+        let jobs = JobTopic::of(route);
+        let target = match &jobs {
+            Some(jobs) => self.default_partition(&route.source, jobs),
+            None => self.target_of(route).map(|topic| {
+                let partition = partition.max(0) % topic.partitions.len() as i32;
+                (topic, partition)
+            }),
+        };
+        match target {
+            Ok((topic, partition)) if self.env.ownership.leads(&topic.partitions[partition as usize]) => {
                 let wait_ms = summary.first_due.0.saturating_sub(self.due_until(summary).0);
                 let wait = Duration::from_millis(wait_ms.max(0).unsigned_abs());
                 Ok(if wait.is_zero() { NextStep::Append(topic, partition) } else { NextStep::Wait(wait) })
+            }
+            Err(Obstacle::Missing) if jobs.is_some() => {
+                if !self.env.ownership.coordinates(&route.source) {
+                    return Ok(NextStep::Wait(POLL_INTERVAL));
+                }
+                let Ok(_turn) = self.appending.acquire().await else { return Ok(NextStep::Wait(SLEEP_MAX)) };
+                // The deletion of the queue may have cancelled the letters.
+                if !self
+                    .env
+                    .storage
+                    .groups()
+                    .pending_records(route, TimestampMs(i64::MAX), 0)
+                    .await?
+                    .is_empty()
+                {
+                    self.prepare_default_topic(route).await?;
+                }
+                Ok(NextStep::Wait(Duration::ZERO))
             }
             Err(Obstacle::Missing) if self.creates_target(route) && self.env.ownership.coordinates(name) => {
                 let name = name.to_string();
@@ -247,8 +273,11 @@ impl Delivery {
         Ok(true)
     }
 
-    fn report(&self, route: &Route, error: &dyn Display) {
-        let Some(topic) = route.topic() else { return self.env.failures.failed(FORWARDING, error) };
+    pub(super) fn report(&self, route: &Route, error: &dyn Display) {
+        let origin = Outgoing::of(route).map_or_else(|| route.clone(), |it| it.origin);
+        let Some(topic) = self.target_name(&origin) else {
+            return self.env.failures.failed(FORWARDING, error);
+        };
         let why = format!("records wait for the topic {topic}: {error}");
         self.env.failures.failed_for(vec![Named::Topic(topic.to_string())], FORWARDING, &why);
     }

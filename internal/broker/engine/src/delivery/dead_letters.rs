@@ -18,12 +18,14 @@ use super::{
     context::Delivery,
     copies,
     letter::{self, Job},
+    routes::Obstacle,
 };
 use crate::{
     failures::SKIPPED_RECORDS,
     ownership::ShardWatch,
     queues::{DeadRecords, Queue, QueueError},
     read::Isolation,
+    route_sources::JobTopic,
 };
 
 /// The wait of a queue that cannot store its letters.
@@ -90,11 +92,27 @@ impl Delivery {
         let Some(mut dead) = queue.dead_records() else { return Ok(true) };
         let mut letters = None;
         // The group may have lost its topic since the records died.
-        if let Some(topic) = dead.settings.dead_letters.clone() {
-            let destination = Destination::DeadLetters { topic, partition: queue.key.partition.partition.0 };
+        if dead.settings.rules.has_dead_letters {
+            let (topics, at) = (self.catalog.topics(), queue.key.partition);
+            let destination = match (dead.settings.dead_letters.clone(), topics.with_id(at.topic)) {
+                (Some(topic), _) => Destination::DeadLetters { topic, partition: at.partition.0 },
+                (None, Some(jobs)) => {
+                    Destination::DeadLetters { topic: JobTopic::target(jobs), partition: 0 }
+                }
+                // The window ends with its topic.
+                (None, None) => return Ok(false),
+            };
+            drop(topics);
             let route = Route { source: queue.key.group.clone(), destination };
             // Letters leave the database at once if their topic takes them, so the limit applies only to the others.
-            if self.waiting.is_full() && self.target_of(&route).is_err() {
+            if self.waiting.is_full()
+                && let Err(obstacle) = self.target_of(&route)
+            {
+                if obstacle == Obstacle::Missing
+                    && let Err(error) = self.prepare_default_topic(&route).await
+                {
+                    self.report(&route, &error);
+                }
                 return Ok(false);
             }
             letters =
@@ -134,7 +152,8 @@ impl Delivery {
         queue: &Arc<Queue>,
         dead: &mut DeadRecords,
     ) -> Result<Vec<PendingRecord>, ReadError> {
-        let target = dead.settings.dead_letters.clone().unwrap_or_default();
+        let target = dead.settings.dead_letters.clone();
+        let target = target.unwrap_or_else(|| self.default_topic(&queue.key.group).name);
         let (copies_records, notes, dropped, dead) =
             (dead.settings.copies_records, &dead.notes, &mut dead.dropped, &mut dead.offsets);
         let timestamp = self.env.clock.wall();

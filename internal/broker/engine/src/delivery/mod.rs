@@ -10,6 +10,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `dead_letters` | turns failed jobs into dead letters |
+//! | `default_topic` | finds, creates and extends the dead-letter topic of a group that names none |
+//! | `deleted_queues` | cancels the pending records of a queue that is deleted |
 //! | `schedules` | copies the records of topics with `schedule.target` |
 //! | `partitioner` | chooses their partitions in the target |
 //! | `scheduled` | lists and cancels them |
@@ -30,6 +32,8 @@ mod append;
 mod context;
 mod copies;
 mod dead_letters;
+mod default_topic;
+mod deleted_queues;
 mod letter;
 mod marks;
 mod open_letters;
@@ -48,8 +52,10 @@ use ottla_budget::as_own_holder;
 
 #[cfg(feature = "fuzzing")]
 pub use self::marks::rewritten_mark;
+pub(crate) use self::open_letters::count_letters_of;
 pub use self::{
     context::Delivery,
+    default_topic::LetterTopic,
     letter::{Letter, letter_json},
     open_letters::{OpenLetters, count_open_letters},
     resend::{LetterChoice, Resend, ResendError, prepare_letters},

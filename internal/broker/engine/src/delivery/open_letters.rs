@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_lean::SortedMap;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{Record, TimestampMs};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -20,7 +20,7 @@ use super::{
     marks::Mark,
     resend::ResendError,
 };
-use crate::{Topic, read::Isolation};
+use crate::{Topic, queues::ShareGroups, read::Isolation};
 
 /// The open letters of a queue in some partitions of its dead-letter topic. Its JSON passes between programs.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
@@ -51,15 +51,28 @@ impl OpenLetters {
     }
 }
 
-/// The open letters of all queues with a dead-letter topic, in the partitions that this broker leads. The coordinator of a queue
+/// The open letters of all queues that keep them, in the partitions that this broker leads. The coordinator of a queue
 /// adds the letters that wait because their topic cannot take them. It returns by the deadline.
 pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> SortedMap<Arc<str>, OpenLetters> {
-    let (settings, topics) = (&delivery.env.live_settings, delivery.catalog.topics());
+    let (mut groups, mut stored) = (delivery.groups_with_letter_topics(), ShareGroups::default());
+    // The count of a group that this misses is unknown.
+    while let Ok(Ok(Some(group))) = timeout_at(deadline, stored.next(delivery.env.storage.groups())).await {
+        groups.insert(group);
+    }
+    count_letters_of(delivery, groups, deadline).await
+}
+
+/// The same for these groups.
+pub(crate) async fn count_letters_of(
+    delivery: &Delivery,
+    groups: SortedSet<Arc<str>>,
+    deadline: Instant,
+) -> SortedMap<Arc<str>, OpenLetters> {
     let (mut counts, blocked) = (SortedMap::new(), OnceCell::new());
-    for group in settings.groups_with_settings() {
-        let Some(name) = settings.queue_settings(&group).dead_letters else { continue };
-        let mut count = match topics.named(&name) {
-            Some(topic) => delivery.count_letters(&group, topic, deadline).await,
+    for group in groups {
+        let Some(letters) = delivery.letter_topic(&group) else { continue };
+        let mut count = match letters.topic {
+            Some(topic) => delivery.count_letters(&group, &topic, deadline).await,
             None => OpenLetters::default(),
         };
         // The waiting letters count as one more partition, so the total is unknown without them.
@@ -77,6 +90,14 @@ pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> Sorte
 }
 
 impl Delivery {
+    /// The groups that name a dead-letter topic, or have got one from the broker.
+    pub(crate) fn groups_with_letter_topics(&self) -> SortedSet<Arc<str>> {
+        let settings = &self.env.live_settings;
+        let named = settings.groups_with_settings().into_iter();
+        let named = named.filter(|it| settings.queue_settings(it).dead_letters.is_some());
+        named.chain(self.groups_with_default_topics()).collect()
+    }
+
     /// The number of letters that their topic cannot take, by queue. `None` if the store does not answer.
     async fn blocked_letters(&self, deadline: Instant) -> Option<SortedMap<Arc<str>, u64>> {
         let mut counts = SortedMap::new();

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     context::Delivery,
     copies,
+    default_topic::LetterTopic,
     letter::{self, Letter},
     marks::Mark,
 };
@@ -53,6 +54,13 @@ pub enum ResendError {
     NoTopic,
     #[error("the dead-letter topic {0} does not exist")]
     MissingTopic(Arc<str>),
+    /// The broker creates the group's default topic only for the first letter.
+    #[error("the group has no dead letters")]
+    NoLetters,
+    #[error(
+        "dead letters wait in the broker until it has created their topic {0}; see `ottla doctor`, and try again"
+    )]
+    AwaitsTopic(Arc<str>),
     #[error("the group reads no topic, so it would not get the records")]
     NoSource,
     #[error("other requests are sending dead letters; try again")]
@@ -145,9 +153,7 @@ pub async fn prepare_letters<'a>(
     if choice.letters.as_ref().is_some_and(|it| it.len() > CHOSEN_MAX) {
         return Err(ResendError::TooManyChosen);
     }
-    let name = delivery.env.live_settings.queue_settings(group).dead_letters.ok_or(ResendError::NoTopic)?;
-    check(Operation::Read, &name).map_err(ResendError::Denied)?;
-    let topic = delivery.catalog.topics().named(&name).cloned().ok_or(ResendError::MissingTopic(name))?;
+    let topic = delivery.readable_letter_topic(group, check).await?;
     let mut progress = delivery.queues.progress(group).await?;
     if progress.is_empty() && !choice.discards {
         return Err(ResendError::NoSource);
@@ -159,6 +165,29 @@ pub async fn prepare_letters<'a>(
 }
 
 impl Delivery {
+    /// The dead-letter topic of a group, if it exists and the user may read it.
+    pub async fn readable_letter_topic(
+        &self,
+        group: &str,
+        check: CheckTopic<'_>,
+    ) -> Result<Arc<Topic>, ResendError> {
+        let LetterTopic { name, topic, is_default } = self.letter_topic(group).ok_or(ResendError::NoTopic)?;
+        check(Operation::Read, &name).map_err(ResendError::Denied)?;
+        match topic {
+            Some(topic) => Ok(topic),
+            None if !is_default => Err(ResendError::MissingTopic(name)),
+            None => {
+                let routes = self.env.storage.groups().routes().await?;
+                let has_letters =
+                    routes.iter().any(|it| it.route.has_dead_letters() && *it.route.source == *group);
+                // The letters may have arrived meanwhile.
+                self.controller.catch_up().await?;
+                let has_letters = has_letters || self.default_topic(group).topic.is_some();
+                Err(if has_letters { ResendError::AwaitsTopic(name) } else { ResendError::NoLetters })
+            }
+        }
+    }
+
     /// The first `max` open letters in the partitions that this broker leads, each with its partition, and whether there may be more.
     #[boxed]
     pub async fn list_letters(

@@ -16,7 +16,7 @@ use ottla_storage::{Destination, QueueChange, Route, RouteSummary, StateStoreErr
 use super::{context::Delivery, copies::STEP_BYTES};
 use crate::{
     Topic,
-    route_sources::{Outgoing, is_retry},
+    route_sources::{JobTopic, Outgoing, is_retry},
 };
 
 /// The pending records of one kind that wait for a topic, in the whole cluster.
@@ -41,7 +41,7 @@ impl Delivery {
             if let Some(outgoing) = Outgoing::of(&summary.route) {
                 (summary.route, summary.records) = (outgoing.origin, outgoing.records);
             }
-            let Some(topic) = summary.route.topic().cloned() else { continue };
+            let Some(topic) = self.target_name(&summary.route) else { continue };
             let (has_dead_letters, first_due) = (summary.route.has_dead_letters(), summary.first_due);
             let sum = sums.entry((topic.clone(), has_dead_letters)).or_insert_with(|| Waiting {
                 topic,
@@ -53,7 +53,9 @@ impl Delivery {
             });
             // Each route has its own owner.
             if matches!(sum.obstacle, None | Some(Obstacle::Missing)) {
-                sum.obstacle = self.target_of(&summary.route).err();
+                let is_prepared =
+                    |it: &Obstacle| *it == Obstacle::Missing && JobTopic::of(&summary.route).is_some();
+                sum.obstacle = self.target_of(&summary.route).err().filter(|it| !is_prepared(it));
             }
             sum.records += summary.records;
             sum.bytes += summary.disk_bytes();
@@ -71,22 +73,44 @@ impl Delivery {
         Ok(routes)
     }
 
+    /// The name of the topic that the records of a route wait for.
+    pub(super) fn target_name(&self, route: &Route) -> Option<Arc<str>> {
+        match JobTopic::of(route) {
+            Some(_) => Some(self.default_topic(&route.source).name),
+            None => route.topic().cloned(),
+        }
+    }
+
     pub(crate) fn target_of(&self, route: &Route) -> Result<Arc<Topic>, Obstacle> {
         self.denial(route).map_or_else(|| self.willing_target(route), |why| Err(Obstacle::ReadOnly(why)))
     }
 
     /// The target of a route if it takes such records, whoever owns the route.
     pub(super) fn willing_target(&self, route: &Route) -> Result<Arc<Topic>, Obstacle> {
-        let (name, has_dead_letters) = (route.topic().ok_or(Obstacle::Missing)?, route.has_dead_letters());
+        if let Some(jobs) = JobTopic::of(route) {
+            return self.default_partition(&route.source, &jobs).map(|(topic, _)| topic);
+        }
+        let name = route.topic().ok_or(Obstacle::Missing)?;
         let topic = self.catalog.topics().named(name).cloned();
-        let target = topic.as_ref().map(|topic| Target {
+        self.check_target(name, topic.as_deref(), route.has_dead_letters(), is_retry(route))?;
+        topic.ok_or(Obstacle::Missing)
+    }
+
+    pub(super) fn check_target(
+        &self,
+        name: &str,
+        topic: Option<&Topic>,
+        has_dead_letters: bool,
+        is_retry: bool,
+    ) -> Result<(), Obstacle> {
+        let target = topic.map(|topic| Target {
             refusal: topic.check_takes_records().err().map(|error| error.to_string()),
             // A retry cannot circle, because each one needs a request.
-            has_schedule: topic.settings.schedule_target.is_some() && !is_retry(route),
+            has_schedule: topic.settings.schedule_target.is_some() && !is_retry,
             takes_dead_letters: topic.settings.takes_dead_letters,
         });
         obstacle(name, target, has_dead_letters, &self.env.settings().queues.dead_letter_prefix)
-            .map_or(topic.ok_or(Obstacle::Missing), Err)
+            .map_or(Ok(()), Err)
     }
 
     /// The topic to which the records of a route must move. `None` if the route is right.

@@ -34,6 +34,8 @@ const OTHER_BROKERS_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) const CATCH_UP: &str = "catch up";
 /// The call that asks whether a broker knows `retention.wait.for.groups`. Yes is an empty answer. Release 0.5 answers with an error.
 pub(crate) const AWAITS_GROUPS: &str = "awaits groups";
+/// The same for `errors.deadletterqueue.source.topics`, which release 0.6 lacks.
+pub(crate) const PROTECTS_LETTERS: &str = "protects letters";
 
 /// The data directory or the bucket.
 #[derive(Debug)]
@@ -258,13 +260,11 @@ impl Ownership {
         join_all(calls).await;
     }
 
-    /// Another broker that does not confirm in time that it knows `retention.wait.for.groups`.
-    pub(crate) async fn broker_that_ignores_groups(&self) -> Option<i32> {
+    /// Another broker that does not confirm in time that it knows this call.
+    pub(crate) async fn broker_that_lacks(&self, call: &'static str) -> Option<i32> {
         let (cluster, view, own) = (self.peers(), self.view(), self.settings.broker().node_id);
         let others = Vec::from_iter(view.nodes.iter().map(|node| node.id).filter(|id| *id != own));
-        let ask = |node: &i32| {
-            cluster.ask(*node, PeerService::Engine, AWAITS_GROUPS.into(), OTHER_BROKERS_WAIT_MAX)
-        };
+        let ask = |node: &i32| cluster.ask(*node, PeerService::Engine, call.into(), OTHER_BROKERS_WAIT_MAX);
         let answers = join_all(Vec::from_iter(others.iter().map(ask))).await;
         let confirms = |answer: &Result<Bytes, _>| answer.as_ref().is_ok_and(Bytes::is_empty);
         answers.iter().position(|it| !confirms(it)).map(|at| others[at])

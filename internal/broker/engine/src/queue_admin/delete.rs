@@ -1,11 +1,13 @@
 //! Deletes a queue: its group, the group's settings, and the topics that nothing else needs.
 //!
-//! The group goes last, so a second request completes a failed one.
+//! The group goes last, so a second request completes a failed one. No pending letter outlives the queue: the deletion first ends
+//! the windows that could store more letters, and then cancels or awaits the stored ones.
 
 use std::sync::Arc;
 
 use ottla_lean::boxed;
 use ottla_security::{CLUSTER, Operation, ResourceKind};
+use ottla_storage::QueueChange;
 use serde::Serialize;
 
 use super::{Check, QueueAdminError, check_protection, sources, unavailable};
@@ -46,13 +48,16 @@ pub async fn deletion_plan(
     if broker.live_settings().group_settings(queue) != OwnGroupSettings::default() {
         require(Operation::AlterConfigs, ResourceKind::Group, queue)?;
     }
-    let letters = broker.live_settings().queue_settings(queue).dead_letters;
-    let letter_topic = letters.as_ref().and_then(|name| broker.topics().named(name).cloned());
-    topics.extend(letter_topic.filter(|letters| topics.iter().all(|it| it.id != letters.id)));
+    let letters = letter_topics(broker, queue);
+    for letters in &letters {
+        if topics.iter().all(|it| it.id != letters.id) {
+            topics.push(letters.clone());
+        }
+    }
     let (readers, mut parts) = (lag::measure(broker, groups, None).await.map_err(unavailable)?, Vec::new());
     for topic in topics {
         require(Operation::Describe, ResourceKind::Topic, &topic.name)?;
-        let is_own = *topic.name == *queue || Some(&topic.name) == letters.as_ref();
+        let is_own = *topic.name == *queue || letters.iter().any(|it| it.id == topic.id);
         let kept_because = match is_own {
             true => other_use(broker, &readers, queue, &topic),
             false => Some("it has another name than the queue"),
@@ -81,24 +86,79 @@ pub async fn delete(
 ) -> Result<Vec<Part>, QueueAdminError> {
     let mut parts = deletion_plan(broker, groups, queue, check).await?;
     let requester = requester.beginning(broker.env()).through("the deletion of a queue");
-    for part in parts.iter_mut().filter(|it| it.kept_because.is_none()) {
-        if agreed.iter().all(|name| **name != *part.topic) {
+    let letters = letter_topics(broker, queue);
+    let has_letters = |part: &Part| letters.iter().any(|it| it.name == part.topic);
+    let delete_topic = async |part: &mut Part| {
+        if part.kept_because.is_none() && agreed.iter().all(|name| **name != *part.topic) {
             part.kept_because = Some("the request does not name it");
-        } else if let Some(id) = broker.topics().named(&part.topic).map(|it| it.id) {
+        }
+        if part.kept_because.is_none()
+            && let Some(id) = broker.topics().named(&part.topic).map(|it| it.id)
+        {
             let begun = begin_deleting_topics(broker.controller(), requester.clone(), vec![id]).await;
             begun.outcomes().await.remove(0).map_err(unavailable)?;
             audit("deleted a topic", &part.topic);
         }
+        Ok::<(), QueueAdminError>(())
+    };
+    for part in parts.iter_mut().filter(|it| !has_letters(it)) {
+        delete_topic(part).await?;
     }
-    let letters = broker.live_settings().queue_settings(queue).dead_letters;
-    if letters.is_none_or(|name| broker.topics().named(&name).is_none()) {
-        broker.controller().waiting.cancel_letters(queue).await.map_err(unavailable)?;
+    forget_deleted_topics(broker, queue).await?;
+    // A letter that still waited would create its topic again.
+    let stays = |part: &Part| part.kept_because.is_some() || agreed.iter().all(|name| **name != *part.topic);
+    let keeps_letters = parts.iter().any(|it| has_letters(it) && stays(it));
+    settle(broker, queue, keeps_letters).await?;
+    // The first letter may have created its topic since the plan.
+    if letter_topics(broker, queue).iter().any(|topic| parts.iter().all(|it| it.topic != topic.name)) {
+        let mut later = deletion_plan(broker, groups, queue, check).await?;
+        later.retain(|new| parts.iter().all(|it| it.topic != new.topic));
+        parts.extend(later);
+    }
+    for part in &mut parts {
+        if letter_topics(broker, queue).iter().any(|it| it.name == part.topic) {
+            delete_topic(part).await?;
+        }
     }
     let reset = SettingChanges::All(Vec::new());
     broker.controller().alter_group(queue, reset, false).await.map_err(unavailable)?;
     delete_group(groups, &requester, queue).await.map_err(unavailable)?;
     audit("deleted a group", queue);
+    // Until now, the windows in the topics that stay could store letters.
+    settle(broker, queue, keeps_letters).await?;
     Ok(parts)
+}
+
+/// The topic that the queue names for its dead letters, and the one that the broker has created for them.
+fn letter_topics(broker: &Broker, queue: &str) -> Vec<Arc<Topic>> {
+    let delivery = broker.delivery();
+    let both = delivery.letter_topic(queue).into_iter().chain([delivery.default_topic(queue)]);
+    both.filter_map(|it| it.topic).collect()
+}
+
+/// Deletes the queue's rows in deleted topics. A commit of letters that is still under way then fails.
+async fn forget_deleted_topics(broker: &Broker, queue: &str) -> Result<(), QueueAdminError> {
+    let store = broker.env().storage.groups();
+    let rows = store.shares(queue, None).await.map_err(unavailable)?;
+    // A topic exists before it has rows. So if it is still missing after this, it has been deleted.
+    broker.controller().catch_up().await.map_err(unavailable)?;
+    let mut gone = Vec::from_iter(rows.iter().map(|it| it.key.partition.topic));
+    gone.dedup();
+    gone.retain(|id| broker.topics().with_id(*id).is_none());
+    let forget = |id| QueueChange::Forget { group: Some(queue.into()), topic: Some(id) };
+    if gone.is_empty() {
+        return Ok(());
+    }
+    store.change_queues(gone.into_iter().map(forget).collect()).await.map_err(unavailable)
+}
+
+async fn settle(broker: &Broker, queue: &str, keeps_letters: bool) -> Result<(), QueueAdminError> {
+    match broker.delivery().settle_pending(queue, keeps_letters).await.map_err(unavailable)? {
+        true => Ok(()),
+        false => Err(unavailable(
+            "dead letters are still on their way to their topic; see `ottla doctor`, and try again",
+        )),
+    }
 }
 
 /// Why something other than the queue needs a topic, if it does.

@@ -6,10 +6,10 @@ pub(super) static QUEUE_DROPPED: Cause = Cause {
     code: "queue-dropped",
     severity: Severity::Warning,
     what: "A share group has dropped jobs that kept failing.",
-    why: "They have reached share.delivery.count.limit, and the group has no dead-letter topic. No worker gets \
-          them again.",
-    fix: "Fix the workers. To keep such jobs, give the group a dead-letter topic:",
-    command: Command::client("ottla config set --group=GROUP errors.deadletterqueue.topic.name=TOPIC"),
+    why: "They have reached share.delivery.count.limit, and the group's dead letters are turned off. No worker \
+          gets them again.",
+    fix: "Fix the workers. To keep such jobs, turn them on:",
+    command: Command::client("ottla config unset --group=GROUP errors.deadletterqueue.topic.name"),
     ends_after: AFTER_LOSS,
 };
 pub(super) static QUEUE_DELETED: Cause = Cause {

@@ -19,7 +19,7 @@
 //! | `outcomes`, `causes` | the counts of outcomes, and the conditions for lost jobs |
 //! | `retention` | lets retention wait for readers, and finds deleted jobs |
 //! | `awaited` | the positions of the groups in `retention.wait.for.groups` |
-//! | `share_groups` | lists the stored groups for `rewind` and `retention` |
+//! | `share_groups` | lists the stored share groups |
 //! | `context` | the parts and the memory that all queues share |
 //! | `pressure` | how queues save memory when it is short |
 //!
@@ -54,6 +54,7 @@ pub(crate) use self::fetch::headers;
 pub(crate) use self::isolation::{ISOLATION_CALL, RIVALS_CALL};
 pub(crate) use self::progress::PROGRESS_CALL;
 pub(crate) use self::queue::DeadRecords;
+pub(crate) use self::share_groups::ShareGroups;
 pub use self::{
     context::QueueError,
     cut::Cut,

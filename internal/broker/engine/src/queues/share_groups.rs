@@ -8,14 +8,14 @@ use ottla_storage::{GroupKind, GroupStore, StateStoreError};
 const PAGE: usize = 100;
 
 #[derive(Default)]
-pub(super) struct ShareGroups {
+pub(crate) struct ShareGroups {
     /// The rest of the page, with the next id last.
     ids: Vec<Arc<str>>,
     last_listed: Option<Arc<str>>,
 }
 
 impl ShareGroups {
-    pub(super) async fn next(&mut self, store: &dyn GroupStore) -> Result<Option<Arc<str>>, StateStoreError> {
+    pub(crate) async fn next(&mut self, store: &dyn GroupStore) -> Result<Option<Arc<str>>, StateStoreError> {
         while self.ids.is_empty() {
             let page = store.list_groups(self.last_listed.as_deref(), PAGE).await?;
             let Some(last) = page.last() else { break };

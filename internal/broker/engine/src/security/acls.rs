@@ -43,7 +43,28 @@ impl Security {
         }
         let policy = self.policy.read().clone();
         let allows = |name: &str| self.acls.read().allows(&policy, client, operation, kind, name);
-        allows(name) && self.catalog.also_affected(operation, kind, name).is_none_or(|other| allows(&other))
+        allows(name)
+            && self.catalog.also_affected(operation, kind, name).is_none_or(|other| allows(&other))
+            && self.denied_job_topic(client, operation, kind, name).is_none()
+    }
+
+    /// A topic that the client may not read, and whose jobs it would get as dead letters through this operation.
+    pub fn denied_job_topic(
+        &self,
+        client: Client<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Option<String> {
+        if (kind, operation) != (ResourceKind::Topic, Operation::Read) || !self.checks_permissions() {
+            return None;
+        }
+        let topics = self.catalog.topics();
+        let is_denied = |source: &&str| {
+            let policy = self.policy.read().clone();
+            !self.acls.read().allows(&policy, client, operation, kind, source)
+        };
+        topics.named(name)?.given.job_topics().find(is_denied).map(String::from)
     }
 
     /// The reason for the decision of [`allows`](Self::allows), with the name that it is about. That is another topic if
@@ -59,7 +80,10 @@ impl Security {
         let explain =
             |name: &str| (self.acls.read().explain(&policy, client, operation, kind, name), name.to_owned());
         let own = explain(name);
-        let other = self.catalog.also_affected(operation, kind, name).map(|other| explain(&other));
+        let other = match self.denied_job_topic(client, operation, kind, name) {
+            Some(source) => Some(explain(&source)),
+            None => self.catalog.also_affected(operation, kind, name).map(|other| explain(&other)),
+        };
         Some(other.filter(|other| own.0.allows() && !other.0.allows()).unwrap_or(own))
     }
 
@@ -78,7 +102,9 @@ impl Security {
         let allows =
             |names: &[String]| self.acls.read().allows_by_any_name(&policy, client, operation, kind, names);
         let other = || self.catalog.also_affected(operation, kind, names.first()?);
-        allows(names) && other().is_none_or(|other| allows(&[&[other.to_string()], &names[1..]].concat()))
+        allows(names)
+            && other().is_none_or(|other| allows(&[&[other.to_string()], &names[1..]].concat()))
+            && names.first().is_none_or(|name| self.denied_job_topic(client, operation, kind, name).is_none())
     }
 
     /// Whether a client may do something with at least one resource of a kind, which need not exist.

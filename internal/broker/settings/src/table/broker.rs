@@ -739,5 +739,6 @@ pub static BROKER: &[Setting] = &[
          512 MiB for the page cache always does so. By default, the ring has 5 % of the file system, from 32 MiB to \
          1 GiB, and sealed files come on top.",
     ),
+    broker("queue.max.dead.letter.topics", Kind::Int, "1000").valid(Valid::AtLeast(0)).dynamic().doc("How many [dead-letter topics](../use/queues.md#the-default-dead-letter-topic) the broker creates for share groups that name none. The letters of further groups wait."),
     broker("queue.waiting.bytes", Kind::Size, "4294967296").valid(Valid::AtLeast(1)).dynamic().doc("How much the scheduled records and dead letters may take in the database while they wait."),
 ];

@@ -36,11 +36,13 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::AtLeast(1))
         .broker(&["group.consumer.session.timeout.ms"])
         .doc("The `group.consumer.session.timeout.ms` of this KIP-848 group."),
-    group("errors.deadletterqueue.copy.record.enable", Kind::Boolean, "false")
-        .doc("Whether dead letters have the keys and values of their records."),
-    group(DEAD_LETTERS_TOPIC, Kind::String, "")
+    Setting::new("errors.deadletterqueue.copy.record.enable", Kind::Boolean, None)
+        .dynamic()
+        .doc("Whether dead letters have the keys and values of their records. By default, they do unless the group names its dead-letter topic."),
+    Setting::new(DEAD_LETTERS_TOPIC, Kind::String, None)
+        .dynamic()
         .valid(Valid::TopicName)
-        .doc("The topic for the [dead letters](../use/queues.md#dead-letters) of this share group."),
+        .doc("The topic for the [dead letters](../use/queues.md#dead-letters) of this share group. By default, the broker [creates one](../use/queues.md#the-default-dead-letter-topic). With an empty name, the group drops its failed jobs, as in Kafka."),
     group("share.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
         .stored_only()
@@ -59,9 +61,9 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::AtLeast(1))
         .broker(&["group.share.heartbeat.interval.ms"])
         .doc("The `group.share.heartbeat.interval.ms` of this share group."),
-    group("share.isolation.level", Kind::String, "read_uncommitted")
+    group("share.isolation.level", Kind::String, "read_committed")
         .valid(Valid::OneOf(&["read_committed", "read_uncommitted"]))
-        .doc("Whether a share group gets the records of open and aborted transactions."),
+        .doc("Whether a share group gets the records of open and aborted transactions. Kafka's default is `read_uncommitted`."),
     group("share.partition.max.record.locks", Kind::Int, "2000")
         .valid(Valid::AtLeast(100))
         .broker(&["group.share.partition.max.record.locks"])

@@ -300,6 +300,7 @@ mod tests {
             "mqtt.max.sessions",
             "mqtt.topic",
             "mqtt.websocket.origins",
+            "queue.max.dead.letter.topics",
             "queue.waiting.bytes",
             "registry.listen",
             "registry.security",

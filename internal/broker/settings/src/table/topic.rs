@@ -7,8 +7,8 @@ use super::{
     ZSTD_LEVELS,
 };
 use crate::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_GROUPS, WAIT_FOR_QUEUES,
-    validation,
+    DEAD_LETTERS_ENABLE, LETTER_GROUP, LETTER_SOURCES, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET,
+    WAIT_FOR_GROUPS, WAIT_FOR_QUEUES, validation,
     value::{Kind, Valid},
 };
 
@@ -67,6 +67,14 @@ pub static TOPIC: &[Setting] = &[
          Retention and compaction go on.",
     ),
     topic(DEAD_LETTERS_ENABLE, Kind::Boolean, "false").doc("Whether share groups may send their [dead letters](../use/queues.md#dead-letters) to this topic."),
+    Setting::new(LETTER_GROUP, Kind::String, None).dynamic().doc(
+        "The share group whose [default dead-letter topic](../use/queues.md#the-default-dead-letter-topic) this is, \
+         with percent-encoding. The broker sets it, and it never changes.",
+    ),
+    Setting::new(LETTER_SOURCES, Kind::List, None).dynamic().doc(
+        "The topics whose jobs are in this dead-letter topic. A reader needs `Read` on all of them. The broker \
+         extends the list, and nobody can shorten it.",
+    ),
     topic("file.delete.delay.ms", Kind::Long, "60000")
         .valid(Valid::AtLeast(0))
         .broker(&["log.segment.delete.delay.ms"])

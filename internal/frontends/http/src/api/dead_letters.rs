@@ -6,7 +6,7 @@ use std::slice;
 use hyper::StatusCode;
 use ottla_engine::{
     Broker, WriteError,
-    delivery::{LetterChoice, ResendError, letter_json, prepare_letters},
+    delivery::{LetterChoice, LetterTopic, ResendError, letter_json, prepare_letters},
     rules::{Operation, ResourceKind},
 };
 use ottla_lean::LeanSort;
@@ -30,17 +30,18 @@ type ListPart = (usize, Vec<Value>, bool);
 pub(crate) async fn list(request: Request) -> Answer {
     let (broker, group) = (request.broker(), &request.names[0]);
     request.check(Operation::Describe, ResourceKind::Group, group)?;
-    let name = broker.live_settings().queue_settings(group).dead_letters;
+    let letters = broker.delivery().letter_topic(group);
+    let name = letters.as_ref().map(|it| &it.name);
     let mut answer =
         json!({ "topic": name, "waiting": null, "items": [], "more": false, "other_partitions": 0 });
-    let Some(name) = name else { return Ok(Reply::json(&answer)) };
+    let Some(LetterTopic { name, topic, .. }) = letters else { return Ok(Reply::json(&answer)) };
     request.check(Operation::Read, ResourceKind::Topic, &name)?;
     if !request.is_part() {
         let waiting = broker.delivery().waiting().await?;
         answer["waiting"] =
             waiting.iter().find(|it| it.has_dead_letters && it.topic == name).map(waiting::to_json).into();
     }
-    let Some(topic) = broker.topics().named(&name).cloned() else { return Ok(Reply::json(&answer)) };
+    let Some(topic) = topic else { return Ok(Reply::json(&answer)) };
     let leaders = Peers::of(broker).other_leaders(slice::from_ref(&topic));
     let asking = forward::parts_of::<ListPart>(&request, &leaders, PATIENCE);
     let mut covered = partitions::led(broker, &topic).len();
@@ -179,13 +180,15 @@ struct Place {
 
 fn to_error(broker: &Broker, error: ResendError) -> Error {
     match error {
-        ResendError::MissingTopic(_) => Error::new(StatusCode::NOT_FOUND, error),
+        ResendError::MissingTopic(_) | ResendError::NoLetters => Error::new(StatusCode::NOT_FOUND, error),
         ResendError::TooManyChosen => Error::invalid(error),
         ResendError::NoTopic | ResendError::NoSource | ResendError::TooScattered => {
             Error::new(StatusCode::CONFLICT, error)
         }
         ResendError::Denied(_) => Error::forbidden(error),
-        ResendError::Busy | ResendError::Delayed | ResendError::Store(_) => Error::unavailable(error),
+        ResendError::Busy | ResendError::Delayed | ResendError::AwaitsTopic(_) | ResendError::Store(_) => {
+            Error::unavailable(error)
+        }
         ResendError::NoLeader { ref topic, partition } => {
             let Error { status, message, .. } = Peers::of(broker).not_leader(topic, partition);
             Error::new(status, format!("{error}, and {message}"))

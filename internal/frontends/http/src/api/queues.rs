@@ -69,7 +69,7 @@ pub(crate) async fn list(request: Request) -> Answer {
             "id": overview.id,
             "members": (overview.state != UNKNOWN_STATE).then_some(overview.members),
             "paused": settings.is_paused,
-            "dead_letter_topic": settings.dead_letters,
+            "dead_letter_topic": broker.delivery().letter_topic(&overview.id).map(|it| it.name),
             "dead_letters": open_letters(queue),
         });
         with_lag(&total(queue), item)

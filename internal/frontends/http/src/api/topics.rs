@@ -161,8 +161,10 @@ pub(crate) async fn delete(request: Request) -> Answer {
 
 /// A topic on which the user has this permission.
 pub(crate) fn find(request: &Request, operation: Operation, name: &str) -> Result<Arc<Topic>, Error> {
+    // The check must not be older than the topic, whose settings can demand further permissions.
+    let topic = request.broker().topics().named(name).cloned();
     request.check(operation, ResourceKind::Topic, name)?;
-    request.broker().topics().named(name).cloned().ok_or_else(|| unknown(name))
+    topic.ok_or_else(|| unknown(name))
 }
 
 /// Checks that the user may create this topic.

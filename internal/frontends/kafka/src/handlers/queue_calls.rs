@@ -68,7 +68,7 @@ impl From<ResendError> for CallError {
     fn from(error: ResendError) -> Self {
         match error {
             ResendError::Denied(why) => Self::Denied(ErrorCode::TOPIC_AUTHORIZATION_FAILED, why),
-            ResendError::NoTopic | ResendError::MissingTopic(_) => {
+            ResendError::NoTopic | ResendError::MissingTopic(_) | ResendError::NoLetters => {
                 OperatorError::NotFound(error.to_string()).into()
             }
             ResendError::TooManyChosen => OperatorError::Invalid(error.to_string()).into(),
@@ -170,7 +170,7 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
         "is_paused": progress.iter().any(|it| it.is_paused && it.lag != Some(0)),
         "has_http_workers": has_http_workers,
         "is_paused_by_operator": settings.is_paused,
-        "dead_letter_topic": settings.dead_letters.as_deref(),
+        "dead_letter_topic": context.broker().delivery().letter_topic(group).map(|it| it.name),
     }))
 }
 
@@ -211,9 +211,13 @@ async fn answer_undelete(context: Context, call: UndeleteCall) -> Result<Value, 
 async fn list_letters(context: &Context, group: &str, limit: usize) -> Result<Value, CallError> {
     require(context, Operation::Describe, ResourceKind::Group, group)?;
     let broker = context.broker();
-    let name = broker.live_settings().queue_settings(group).dead_letters.ok_or(ResendError::NoTopic)?;
-    require(context, Operation::Read, ResourceKind::Topic, &name)?;
-    let topic = broker.topics().named(&name).cloned().ok_or(ResendError::MissingTopic(name))?;
+    let check = |operation, name: &str| checker(context)(operation, ResourceKind::Topic, name);
+    let topic = match broker.delivery().readable_letter_topic(group, &check).await {
+        Err(ResendError::NoLetters) => {
+            return Ok(json!({ "partitions": 0, "led": 0, "letters": [], "more": false }));
+        }
+        topic => topic?,
+    };
     let led = topic
         .partitions
         .iter()

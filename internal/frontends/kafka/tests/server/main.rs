@@ -14,6 +14,7 @@ mod consumer_group_heartbeat;
 mod corpus;
 mod create_partitions;
 mod create_topics;
+mod default_letters;
 mod delete_groups;
 mod delete_records;
 mod delete_topics;

@@ -1,5 +1,6 @@
 //! Permissions: each API with and without each permission that counts, and what is special about some of them.
 
+mod default_letters;
 mod features;
 mod routes;
 mod table;

@@ -44,9 +44,10 @@ pub const REJECT: i8 = 3;
 /// The first offset, the last one, and the count of deliveries.
 type Acquired = Vec<(i64, i64, i16)>;
 
-/// A member of the group `q`, which reads partition 0.
+/// A member that reads partition 0. Its group is `q`, unless it names another one.
 pub struct Member {
     pub client: TestClient,
+    group: String,
     id: &'static str,
     topic: Topic,
     epoch: i32,
@@ -68,10 +69,17 @@ impl Member {
         Self::join_through(broker.client(), id, topic)
     }
 
-    pub fn join_through(mut client: TestClient, id: &'static str, topic: &Topic) -> Self {
-        let joined = client.call(1, &heartbeat(id, topic, 0));
+    pub fn join_through(client: TestClient, id: &'static str, topic: &Topic) -> Self {
+        Self::join_group(client, "q", id, topic)
+    }
+
+    pub fn join_group(mut client: TestClient, group: &str, id: &'static str, topic: &Topic) -> Self {
+        let group = group.to_owned();
+        let request =
+            ShareGroupHeartbeatRequest { group_id: group.clone().into(), ..heartbeat(id, topic, 0) };
+        let joined = client.call(1, &request);
         assert_eq!(joined.assignment.unwrap().topic_partitions[0].topic_id, topic.id);
-        Self { client, id, topic: topic.clone(), epoch: 0 }
+        Self { client, group, id, topic: topic.clone(), epoch: 0 }
     }
 
     pub fn request(
@@ -92,7 +100,7 @@ impl Member {
         }];
         self.epoch += 1;
         ShareFetchRequest {
-            group_id: Some("q".into()),
+            group_id: Some(self.group.clone().into()),
             member_id: Some(self.id.into()),
             share_session_epoch: self.epoch - 1,
             max_records,
@@ -246,7 +254,8 @@ fn a_restart_keeps_members_outcomes_and_counts() {
     drop((client, member, broker));
 
     let broker = TestBroker::in_directory(dir.path(), &[]);
-    let mut member = Member { client: broker.client(), id: "m", topic: topic.clone(), epoch: 0 };
+    let mut member =
+        Member { client: broker.client(), group: "q".into(), id: "m", topic: topic.clone(), epoch: 0 };
     assert_eq!(member.client.call(1, &heartbeat("m", &topic, epoch)).error_code, ErrorCode::NONE);
     assert_eq!(member.take(500), [(0, 1, 2), (5, 5, 2)]);
 }
@@ -272,12 +281,12 @@ fn a_lock_expires_and_the_record_waits_for_its_back_off() {
 }
 
 #[test]
-fn a_group_of_committed_records_skips_aborted_ones_and_markers() {
+fn by_default_a_group_skips_aborted_records_and_markers() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "t", 1);
-    configure(&mut client, &[("share.isolation.level", "read_committed")]);
     let (mut producer, mut member) = (Producer::start(&mut client, "tx"), Member::join(&broker, "m", &topic));
+    assert_eq!(member.take_now(), []);
     for committed in [false, true] {
         client.call(12, &producer.sending(12, &topic, 0, 0));
         assert_eq!(member.take_now(), []);
@@ -377,7 +386,7 @@ fn a_last_delivery_has_no_records_of_other_partitions() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "t", 2);
-    configure(&mut client, &[("share.delivery.count.limit", "3")]);
+    configure(&mut client, &[("share.delivery.count.limit", "3"), ("errors.deadletterqueue.topic.name", "")]);
     (0..2).for_each(|index| _ = produce(&mut client, 9, &topic, index, &batch(&["a"])));
     let mut member = Member::join(&broker, "m", &topic);
     // Each new session gives the records of the last one back.

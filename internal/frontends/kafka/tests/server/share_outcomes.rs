@@ -109,11 +109,11 @@ fn a_restart_keeps_the_report_of_deleted_jobs() {
 }
 
 #[test]
-fn a_rejected_job_is_a_note_and_an_exhausted_one_a_warning() {
+fn without_dead_letters_a_rejected_job_is_a_note_and_an_exhausted_one_a_warning() {
     let (broker, clock) = with_clock();
     let mut client = broker.client();
     let topic = create(&mut client, "t", 1);
-    configure(&mut client, &[("share.delivery.count.limit", "2")]);
+    configure(&mut client, &[("share.delivery.count.limit", "2"), ("errors.deadletterqueue.topic.name", "")]);
     produce(&mut client, 9, &topic, 0, &batch(&["a", "b"]));
     let mut member = Member::join(&broker, "m", &topic);
     member.take(2);
@@ -123,6 +123,7 @@ fn a_rejected_job_is_a_note_and_an_exhausted_one_a_warning() {
     assert_eq!(member.take(1), [(1, 1, 2)]);
     member.answer(&[(1..=1, RELEASE)]);
     broker.expect_passing_case(&clock, "queue-dropped", "dropped so far: 2");
+    assert!(broker.broker().topics().named("dlq.q").is_none());
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::{
     acl,
     context::Context,
     failure::{Exit, Result},
-    lookup::{self, ORDER_TOPIC},
+    lookup::{self, LETTER_GROUP, ORDER_TOPIC},
     profile_file::{toml_key, toml_string},
     queue::create::{LETTERS_TOPIC, WORK_QUEUE, is_of_group},
     terminal::{self, escaped_json, note},
@@ -51,6 +51,10 @@ async fn topics(admin: &Admin, mut defaults: TopicDefaults, context: &Context) -
             let Some((topic, config)) = context.check(topic.and_then(|it| Ok((it, config?)))) else {
                 continue;
             };
+            // The broker creates such a dead-letter topic itself, and would not use one from the file.
+            if value(&config, LETTER_GROUP).is_some() && !defaults.contains_key(&name) {
+                continue;
+            }
             let mut text = format!("[topics.{}]\n", toml_key(&name));
             if let Some(ordered) = value(&config, ORDER_TOPIC) {
                 let ordered = admin.describe_configs([ConfigResource::topic(ordered)]).await?.remove(0).1;

@@ -7,7 +7,7 @@ use ottla_lean::SortedMap;
 use ottla_mirror::OF_BROKERS;
 
 use crate::{
-    lookup::ORDER_TOPIC,
+    lookup::{LETTER_GROUP, LETTER_SOURCES, ORDER_TOPIC},
     queue::create::{
         GROUP_DEFAULTS, KEEPS_ALL, LETTERS_TOPIC, NO_COMPACTION, TAKES_LETTERS, WAITS, default_letters,
     },
@@ -117,7 +117,9 @@ impl Wanted {
 /// The settings that somebody has given the object, except the temporary ones of a reassignment or a pause.
 pub fn own(present: &ConfigDescription) -> Settings {
     let is_temporary = |name: &str| name.ends_with(".throttled.replicas") || name == crate::queue::PAUSED;
-    let own = present.entries.iter().filter(|it| is_own(it) && !is_temporary(&it.name));
+    let is_of_broker = |name: &str| [LETTER_GROUP, LETTER_SOURCES].contains(&name);
+    let own =
+        present.entries.iter().filter(|it| is_own(it) && !is_temporary(&it.name) && !is_of_broker(&it.name));
     own.filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect()
 }
 

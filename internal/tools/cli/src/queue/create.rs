@@ -9,11 +9,12 @@ use ottla_client::{
     admin::{ConfigEntry, ConfigResource, ConfigSource, NewTopic},
 };
 
+use super::describe;
 use crate::{
     config,
     context::{Context, Pair, setting},
     failure::{Failure, Result},
-    lookup,
+    lookup, operator,
     position::Position,
     table::{Table, row},
     terminal,
@@ -75,7 +76,15 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         return Err(Failure::other("this command needs brokers of Ottla that are newer than 0.3"));
     }
     let chosen = |name| given_value(&of_group, name).or_else(|| own_value(&present, name));
-    let letters = chosen(LETTERS_TOPIC).map_or_else(|| default_letters(queue), String::from);
+    let adopted = match chosen(LETTERS_TOPIC) {
+        None if !is_new => setup.letter_topic_of_broker(queue).await?,
+        _ => None,
+    };
+    // That topic has the retention of its source.
+    let lifted = KEEPS_ALL.iter().filter(|_| adopted.is_some());
+    let lifted = Vec::from_iter(lifted.map(|&(name, value)| (name.to_owned(), value.to_owned())));
+    let letters =
+        chosen(LETTERS_TOPIC).map(String::from).or(adopted).unwrap_or_else(|| default_letters(queue));
     if letters.is_empty() || topics.contains(&letters) {
         return Err(Failure::usage("a queue needs a separate topic for its dead letters")
             .hint(format!("Name one with --set {LETTERS_TOPIC}=dlq.NAME.")));
@@ -88,7 +97,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
             setup.configure(&ConfigResource::topic(topic), &[WAITS], &of_topic).await?;
         }
         setup.add_topic(&letters, None, KEEPS_ALL, &[]).await?;
-        setup.configure(&ConfigResource::topic(&letters), &[TAKES_LETTERS], &[]).await?;
+        setup.configure(&ConfigResource::topic(&letters), &[TAKES_LETTERS], &lifted).await?;
         setup.configure(&group, &[GROUP_DEFAULTS, &[(LETTERS_TOPIC, &letters)]].concat(), &of_group).await?;
         for topic in &topics {
             setup.add_offsets(queue, topic, start).await?;
@@ -139,6 +148,20 @@ pub async fn begin(admin: &Admin, queue: &str, topic: &str, start: Position) -> 
 }
 
 impl Setup<'_> {
+    /// The topic that the broker has created for the dead letters of a group that names none.
+    async fn letter_topic_of_broker(&self, queue: &str) -> Result<Option<String>> {
+        let mut brokers = operator::brokers(self.admin).await?;
+        let Some(name) = describe::ask(self.admin, &mut brokers, queue).await?.dead_letter_topic else {
+            return Ok(None);
+        };
+        let resources = [ConfigResource::topic(&name)];
+        match self.admin.describe_named_configs(resources, &[lookup::LETTER_GROUP]).await?.remove(0).1 {
+            Ok(found) => Ok(own_value(&found.entries, lookup::LETTER_GROUP).map(|_| name)),
+            Err(error) if error.kind() == ErrorKind::UnknownTopic => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Creates a topic if it is missing. A user who finds the topic needs no permission to create it.
     async fn add_topic(
         &mut self,

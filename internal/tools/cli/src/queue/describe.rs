@@ -52,7 +52,7 @@ pub struct Description {
     #[serde(default)]
     pub is_paused_by_operator: bool,
     pub has_http_workers: bool,
-    dead_letter_topic: Option<String>,
+    pub dead_letter_topic: Option<String>,
 }
 
 pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {

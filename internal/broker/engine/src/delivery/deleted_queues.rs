@@ -1,0 +1,77 @@
+//! Makes sure that no pending record outlives its queue, because a new queue of the same name would get it.
+
+use std::time::Duration;
+
+use ottla_storage::{Destination, QueueChange, Route, StateStoreError};
+use tokio::time::{Instant, sleep};
+
+use super::{context::Delivery, routes::Obstacle};
+use crate::route_sources::{JobTopic, Outgoing, is_retry};
+
+/// How long a deletion waits for the letters that are on their way to a topic that stays.
+const PATIENCE: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Delivery {
+    /// Cancels the pending letters of a queue, and the retried jobs for its deleted topic. With `keeps_letters`, it awaits the letters
+    /// that can reach their topic. Returns `false` if some still wait.
+    ///
+    /// Other brokers move records between a route and its outgoing batch meanwhile. So only a list without any of them proves the end.
+    pub(crate) async fn settle_pending(
+        &self,
+        queue: &str,
+        keeps_letters: bool,
+    ) -> Result<bool, StateStoreError> {
+        let (store, deadline) = (self.env.storage.groups(), Instant::now() + PATIENCE);
+        loop {
+            // This broker must not create the queue's default topic for letters that are being cancelled.
+            let turn = self.appending.acquire().await;
+            let (mut changes, mut is_awaiting) = (Vec::new(), false);
+            for summary in store.routes().await? {
+                let origin =
+                    Outgoing::of(&summary.route).map_or_else(|| summary.route.clone(), |it| it.origin);
+                if !self.belongs_to(&origin, queue) {
+                    continue;
+                } else if keeps_letters && origin.has_dead_letters() && self.can_arrive(&origin) {
+                    is_awaiting = true;
+                } else {
+                    let source = format!("#{:x}", self.env.random.next_u64()).into();
+                    let cancelled = Route { source, destination: Destination::Cancelled };
+                    changes.push(QueueChange::Rename(summary.route.to_row(), cancelled.to_row()));
+                }
+            }
+            if changes.is_empty() && !is_awaiting {
+                return Ok(true);
+            } else if !changes.is_empty() {
+                store.change_queues(changes).await?;
+            }
+            drop(turn);
+            self.waiting.changed.notify_one();
+            if Instant::now() > deadline {
+                return Ok(false);
+            } else if is_awaiting {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    fn belongs_to(&self, route: &Route, queue: &str) -> bool {
+        if route.has_dead_letters() {
+            return *route.source == *queue;
+        }
+        is_retry(route)
+            && route.topic().is_some_and(|it| **it == *queue)
+            && self.catalog.topics().named(queue).is_none()
+    }
+
+    fn can_arrive(&self, route: &Route) -> bool {
+        match (self.target_of(route), self.moves_to(route), &route.destination) {
+            (Ok(_), ..) => true,
+            (_, Some(topic), &Destination::DeadLetters { partition, .. }) => {
+                let destination = Destination::DeadLetters { topic, partition };
+                self.target_of(&Route { destination, ..route.clone() }).is_ok()
+            }
+            (Err(obstacle), ..) => obstacle == Obstacle::Missing && JobTopic::of(route).is_some(),
+        }
+    }
+}
