@@ -1,4 +1,6 @@
-//! Judges a group by a single look at its lag. The broker [follows groups over time](crate::consumers), so its judgement wins.
+//! Counts the lag of a group, and judges the group by a single look at it. The broker [follows groups over time](crate::consumers), so its judgement wins.
+
+use std::ops::Range;
 
 use crate::{
     Cause,
@@ -43,6 +45,11 @@ pub enum Verdict {
     Unknown,
 }
 
+/// The lag of a group at `position` in a partition whose log has these offsets. Deleted records do not count, because nobody can read them.
+pub fn records_behind(position: i64, log: Range<i64>) -> i64 {
+    log.end.saturating_sub(position.max(log.start)).max(0)
+}
+
 pub fn judge(look: &Look<'_>) -> Verdict {
     let &Look { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted } = look;
     let lag_max = limit.unwrap_or(LAG_MAX);
@@ -63,6 +70,12 @@ pub fn judge(look: &Look<'_>) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::{Verdict::*, *};
+
+    #[test]
+    fn only_records_that_exist_are_lag() {
+        assert_eq!([1, 100, 130, 150, i64::MAX].map(|it| records_behind(it, 100..150)), [50, 50, 20, 0, 0]);
+        assert_eq!(records_behind(1, 50_001..50_001), 0);
+    }
 
     #[test]
     fn the_broker_excuses_a_lag_unless_the_user_has_chosen_a_limit() {

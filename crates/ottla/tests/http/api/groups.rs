@@ -2,6 +2,7 @@
 
 use ottla_protocol::messages::{
     consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+    delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic},
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
@@ -43,6 +44,31 @@ fn resets_show_in_the_lag_at_once() {
         .is_some_and(|ms| (1..600_000).contains(&ms))));
     assert_eq!(web.call("DELETE", "/api/v1/groups/a%2Fb", &Value::Null).0, 200);
     assert_eq!((web.status(path), &web.get("/api/v1/groups")["total"]), (404, &json!(0)));
+}
+
+#[test]
+fn deleted_records_are_no_lag_in_any_interface() {
+    let (web, path) = (Web::start(&[]), "/api/v1/groups/g/offsets");
+    let shell = Shell::new(web.broker.addresses[0]);
+    create(&web, "t", 1, json!({}));
+    send(&web, "t", json!(vec![json!({"value": "v"}); 10]));
+    web.call("POST", path, &json!({"to": {"offset": 1}, "topic": "t"}));
+    for (start, lag) in [(7, 3), (10, 0)] {
+        let partitions =
+            vec![DeleteRecordsPartition { partition_index: 0, offset: start, ..Default::default() }];
+        let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+        web.broker
+            .client()
+            .call(2, &DeleteRecordsRequest { topics, timeout_ms: 30_000, ..Default::default() });
+        assert!(eventually(|| web.get("/api/v1/groups")["items"][0]["lag"] == lag));
+        assert_eq!([&web.get(path)["items"][0]["lag"], &web.get(TOPICS)["items"][0]["lag"]], [lag, lag]);
+        let metric = format!("\nottla_group_lag_records{{group=\"g\",topic=\"t\"}} {lag}\n");
+        let metrics = || web.request("GET", "/metrics", &[], b"").into_body().read_to_string().unwrap();
+        assert!(eventually(|| metrics().contains(&metric)));
+        shell.check("ottla group list -o plain | cut -f5", &lag.to_string());
+        let report = shell.run("ottla doctor");
+        assert!(report.contains(&format!("the largest lag is {lag}\n")), "{report}");
+    }
 }
 
 #[test]

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use ottla_coordinator::share::Counts;
+use ottla_health::lag::records_behind;
 use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{Log, OffsetRow, ReadRequest};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Broker, Topic, Topics, groups::GroupError, is_internal, queues::Progress, read::look_up_all};
+use crate::{Broker, Topic, Topics, groups::GroupError, queues::Progress, read::look_up_all};
 
 /// How many offsets are read from the store at a time.
 const PAGE: usize = 1000;
@@ -53,9 +54,8 @@ impl Position {
     }
 
     pub fn lag(&self) -> Option<i64> {
-        // Each leader of `__consumer_offsets` skips many offsets, which are no lag.
-        let from = if is_internal(&self.topic) { self.offset.max(self.start) } else { self.offset };
-        let behind = || self.end.filter(|_| self.is_committed()).map(|end| (end.0 - from.0).max(0));
+        let end = self.end.filter(|_| self.is_committed());
+        let behind = || end.map(|end| records_behind(self.offset.0, self.start.0..end.0));
         self.backlog.map_or_else(behind, |it| it.records)
     }
 

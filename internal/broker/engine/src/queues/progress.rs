@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_coordinator::share::Counts;
+use ottla_health::lag::records_behind;
 use ottla_lean::{SortedMap, SortedSet, boxed};
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, PeerService, QueueChange, Shard, ShareRow, StateStoreError};
@@ -141,8 +142,7 @@ impl Queues {
                 finished += self.empty_offsets.count(&row.key.group, log, unfetched, isolation).await;
             }
         }
-        let unfinished = end.0.saturating_sub(finished.max(first.0));
-        let lag = (end.0 >= 0).then_some(unfinished.max(0));
+        let lag = (end.0 >= 0).then(|| records_behind(finished, first.0..end.0));
         Some(Progress {
             topic,
             partition,

@@ -33,7 +33,7 @@ pub(super) fn write(
     topics(&mut out, facts, rates);
     out.gauge(
         "ottla_group_lag_records",
-        "The offsets between the commits of a group and the end of a topic. For a share group, the unfinished records.",
+        "The offsets between the commits of a group and the end of a topic, without deleted records. For a share group, the unfinished records.",
     );
     if let Some(lag) = lag {
         observed.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));

@@ -9,6 +9,7 @@ use ottla_client::{
     Admin, Error,
     admin::{GroupDescription, GroupListing, GroupOffsets, ShareOffset},
 };
+use ottla_health::lag::records_behind;
 use ottla_lean::{SortedMap, SortedSet};
 
 use super::portions;
@@ -44,9 +45,10 @@ struct Reading {
 }
 
 impl Progress {
-    /// The backlog, or else the distance from the committed offset to the end.
+    /// The backlog, or else the records after the committed offset.
     pub fn lag(&self) -> Option<i64> {
-        self.backlog.or_else(|| Some(self.bounds?.1.saturating_sub(self.committed?).max(0)))
+        let behind = |(committed, (start, end))| records_behind(committed, start..end);
+        self.backlog.or_else(|| self.committed.zip(self.bounds).map(behind))
     }
 }
 
@@ -163,13 +165,8 @@ async fn complete(
     }
     let partitions: Vec<_> = all.iter().flatten().flat_map(SortedMap::keys).cloned().collect();
     let bounds = position::bounds(admin, &partitions).await?;
-    for (((topic, _), progress), bounds) in all.iter_mut().flatten().flatten().zip(bounds) {
+    for ((_, progress), bounds) in all.iter_mut().flatten().flatten().zip(bounds) {
         progress.bounds = bounds;
-        // In Ottla, each leader of this topic skips many offsets.
-        if &**topic == "__consumer_offsets" {
-            progress.backlog =
-                progress.lag().zip(bounds).map(|(lag, (start, end))| lag.min(end.saturating_sub(start)));
-        }
     }
     Ok(all)
 }
