@@ -68,6 +68,35 @@ fn a_cluster_sends_one_message_and_one_at_the_end_although_its_sender_dies() {
 }
 
 #[test]
+fn a_loss_is_heard_although_many_others_are_open() {
+    simulate(1, |_| {
+        let (receiver, site) = (Receiver::start(), Site::new());
+        let [one, other] = [1, 2].map(|id| receiver.join(&site, id));
+        until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
+        let lose = |topic: &str, groups: Vec<String>, records: usize| {
+            post(&one, "topics", json!({"name": topic, "partitions": 1}));
+            for group in groups {
+                post(&one, &format!("groups/{group}/offsets"), json!({"topic": topic, "to": "latest"}));
+            }
+            post(
+                &one,
+                &format!("topics/{topic}/records"),
+                json!({"records": vec![json!({"value": "a"}); records]}),
+            );
+            let (status, answer) = one.call("DELETE", &format!("/api/v1/topics/{topic}"), &Value::Null);
+            assert!(status < 300, "{answer}");
+        };
+        lose("tests", (0..320).map(|it| format!("ci-{it}")).collect(), 1);
+        let first = receiver.take_after(4);
+        assert!(first.len() == 1 && first[0].starts_with("begun topic-deleted ci-"), "{first:?}");
+        lose("orders", vec!["payments".into()], 300);
+        assert_eq!(receiver.take_after(3), ["begun topic-deleted payments"]);
+        drop(one);
+        assert_eq!(receiver.take_after(4), [""; 0]);
+    });
+}
+
+#[test]
 fn a_receiver_that_hangs_gets_the_message_later() {
     simulate(1, |_| {
         let (receiver, site) = (Receiver::start(), Site::new());

@@ -218,20 +218,18 @@ pub(crate) fn former_partitions(env: &Env, name: &str) -> Option<i32> {
 pub(crate) fn publish(env: &Env, topics: &Topics) {
     let (now, pages) = (env.clock.wall().0, env.notebook.pages());
     for cause in [&RECORDS_LOST, &OFFSETS_EXPIRED, &TOPIC_DELETED, &TOPIC_RESTORED, &EARLIER_LOSSES] {
-        let mut by_subject = SortedMap::<String, Vec<&Loss>>::new();
-        for loss in pages
-            .losses
-            .iter()
-            .rev()
-            .filter(|it| cause_of(it, topics, now).is_some_and(|it| it.code == cause.code))
-        {
+        let subject_of = |loss: &Loss| {
+            cause_of(loss, topics, now).filter(|it| it.code == cause.code)?;
             let subject = loss.group.clone().unwrap_or_else(|| format!("topic {}", loss.topic));
-            if env.ownership.coordinates(&subject) {
-                by_subject.entry(subject).or_default().push(loss);
-            }
+            env.ownership.coordinates(&subject).then_some(subject)
+        };
+        let mut by_subject = SortedMap::<String, Vec<&Loss>>::new();
+        for (subject, loss) in pages.losses.iter().rev().filter_map(|it| Some((subject_of(it)?, it))) {
+            by_subject.entry(subject).or_default().push(loss);
         }
-        env.conditions
-            .set(cause, by_subject.iter().map(|(subject, losses)| case(env, subject, losses)).collect());
+        let cases = by_subject.iter().map(|(subject, losses)| case(env, subject, losses)).collect();
+        let has_more = pages.omitted_losses.iter().any(|it| subject_of(it).is_some());
+        env.conditions.set_some(cause, cases, has_more);
     }
 }
 

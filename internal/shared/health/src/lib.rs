@@ -3,10 +3,11 @@
 //! | module | contents |
 //! |---|---|
 //! | `cause` | describes a kind of fault, and one occurrence of it |
+//! | `importance` | which cases stay when a list is full |
 //! | [`consumers`] | judges groups and queues by their history |
 //! | [`certificate`], [`disk`], [`queues`], [`transaction`] | the rule of each subject, and its causes |
 //! | [`cluster`] | the faults of a cluster's database and bucket |
-//! | [`lag`] | judges a group by a single look at its lag |
+//! | [`lag`] | counts the lag of a group, and judges the group by a single look at it |
 //! | [`retention`] | tells whether new settings of a topic delete records |
 
 mod cause;
@@ -14,6 +15,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod consumers;
 pub mod disk;
+mod importance;
 pub mod lag;
 pub mod queues;
 pub mod retention;
@@ -23,3 +25,4 @@ pub use cause::{
     AFTER_LOSS, AFTER_REFUSAL, Case, CaseSize, Cause, Command, CommandKind, LARGER_BUDGET, Named, Severity,
     shortened,
 };
+pub use importance::{Weight, by_importance};

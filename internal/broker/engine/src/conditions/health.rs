@@ -1,11 +1,11 @@
 //! The table of conditions as one user may see it. Its JSON is a part of the protocol between the command line and the broker.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use ottla_health::CaseSize;
-use ottla_lean::SortedMap;
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_security::ResourceKind;
-use ottla_storage::conditions::{Case, Cause, CommandKind, Condition, Named, OpenCase};
+use ottla_storage::conditions::{Case, Cause, CommandKind, Condition, Fingerprint, Named, OpenCase};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
@@ -39,10 +39,13 @@ pub struct ShownBackup {
 pub struct ShownCondition {
     #[serde(serialize_with = "serialize_cause")]
     pub cause: &'static Cause,
-    /// Empty if the fault is absent. The cases that the user may not see share the last one.
+    /// The largest comes first. Empty if the fault is absent. The cases that the user may not see share the last one.
     pub cases: Vec<ShownCase>,
     /// How many further cases did not fit into the table, at least.
     pub left_out: usize,
+    /// See [`Condition::fingerprints`].
+    #[serde(skip)]
+    pub fingerprints: Vec<(Fingerprint, u64)>,
     /// Whether its last measurement has failed.
     #[serde(skip)]
     pub is_unknown: bool,
@@ -91,7 +94,7 @@ impl Monitor {
         let dir = self.disk_use().and_then(|it| shell::command("", it.dir.path.to_str()?));
         let (dir, now) = (dir.as_deref().unwrap_or(" DIR"), self.env.clock.monotonic());
         let (mut conditions, mut failures) = (Vec::new(), SortedMap::<String, Vec<&str>>::new());
-        for Condition { cause, cases: all, left_out, unknown } in self.env.conditions.all() {
+        for Condition { cause, cases: all, left_out, fingerprints, unknown } in self.env.conditions.all() {
             let (mut cases, mut hidden) = (Vec::new(), Vec::new());
             for open in all {
                 if open.case.names.iter().all(|name| is_visible(name, sees)) {
@@ -103,8 +106,15 @@ impl Monitor {
                     hidden.push(open.case);
                 }
             }
+            cases.lean_sort_by_key(|it| Reverse(it.size));
             cases.extend(folded(cause, &hidden, dir));
-            conditions.push(ShownCondition { cause, cases, left_out, is_unknown: unknown.is_some() });
+            conditions.push(ShownCondition {
+                cause,
+                cases,
+                left_out,
+                fingerprints,
+                is_unknown: unknown.is_some(),
+            });
             if let Some(why) = unknown {
                 failures.entry(why).or_default().push(cause.code);
             }

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use ottla_health::consumers::{DAY_MS, Habit, WARNING_MS, Wait};
+use ottla_health::{
+    Weight, by_importance,
+    consumers::{DAY_MS, Habit, WARNING_MS, Wait},
+};
 use ottla_records::{LogId, TopicId, crc::crc32c};
 use serde::{Deserialize, Serialize};
 
 /// The name under which the pages are stored.
 pub(super) const NOTE: &str = "consumers";
-/// The most entries of each kind. Together they take less than 1 MiB.
+/// The most entries of each kind. Together they take less than 2 MiB.
 const LOSSES_MAX: usize = 300;
 const ENTRIES_MAX: usize = 1000;
 const LOG_STARTS_MAX: usize = 10_000;
@@ -23,6 +26,8 @@ const LOSS_MEMORY_MS: i64 = 8 * DAY_MS;
 pub(crate) struct Pages {
     /// The latest comes last.
     pub(crate) losses: Vec<Loss>,
+    /// For each cause, the latest loss that did not fit into `losses`. While it is news, that list is incomplete.
+    pub(crate) omitted_losses: Vec<Loss>,
     /// For each log in which a group stands before the start: the start up to which the losses are counted.
     pub(crate) counted: BTreeMap<u64, i64>,
     /// By group and log. Of each topic, a broker stores only the partition with the oldest fault.
@@ -205,9 +210,9 @@ impl Pages {
     pub(super) fn apply(&mut self, change: &Change) {
         match change {
             Change::Lost(loss, committed_at) => self.add_loss(loss.clone(), *committed_at),
-            Change::Age(now) => self.losses.retain(|it| !it.is_forgotten(*now)),
+            Change::Age(now) => self.retain_losses(&|it| !it.is_forgotten(*now)),
             Change::Survived(topic) => {
-                self.losses.retain(|it| it.cause != LossCause::DeletedTopic || it.topic_id != topic.0)
+                self.retain_losses(&|it| it.cause != LossCause::DeletedTopic || it.topic_id != topic.0)
             }
             Change::Counted(log, start) => put(&mut self.counted, *log, *start, LOG_STARTS_MAX),
             Change::Fault(key, tracked) => put(&mut self.faults, *key, *tracked, ENTRIES_MAX),
@@ -258,7 +263,31 @@ impl Pages {
             }
             _ => {}
         }
-        push(&mut self.losses, loss, LOSSES_MAX);
+        let now = loss.at;
+        self.losses.push(loss);
+        if self.losses.len() > LOSSES_MAX {
+            self.omit_least_loss(now);
+        }
+    }
+
+    fn omit_least_loss(&mut self, now: i64) {
+        let weight = |it: &Loss| Weight {
+            size: if it.is_news(now) { it.reported_records } else { 0 },
+            began: it.reported_at,
+        };
+        let Some(least) = by_importance(&Vec::from_iter(self.losses.iter().map(weight))).pop() else {
+            return;
+        };
+        let loss = self.losses.remove(least);
+        self.omitted_losses.retain(|it| it.cause != loss.cause || it.reported_at > loss.reported_at);
+        if loss.is_news(now) && self.omitted_losses.iter().all(|it| it.cause != loss.cause) {
+            self.omitted_losses.push(loss);
+        }
+    }
+
+    fn retain_losses(&mut self, stays: &dyn Fn(&Loss) -> bool) {
+        self.losses.retain(stays);
+        self.omitted_losses.retain(stays);
     }
 }
 
@@ -292,6 +321,40 @@ mod tests {
     }
 
     #[test]
+    fn a_pause_that_version_0_6_has_stored_is_usual_once_it_recurs() {
+        let pages = Pages::read(Some(r#"{"habits": {"7": {"pause_ms": 600000, "returned_at": 0}}}"#));
+        let habit = pages.habits[&PairKey(7)];
+        assert_eq!(habit.usual_ms(), None);
+        assert_eq!(Habit::after_return(Some(habit), 700_000, DAY_MS).usual_ms(), Some(600_000));
+    }
+
+    #[test]
+    fn a_full_list_keeps_the_large_and_the_new_losses_and_first_drops_those_that_are_no_news() {
+        let mut pages = Pages::default();
+        let mut lose = |group: &str, records, at| {
+            let loss = Loss {
+                group: Some(group.into()),
+                topic: "t".into(),
+                topic_id: [1; 16],
+                cause: LossCause::Retention,
+                records,
+                is_partial: false,
+                at,
+                reported_at: at,
+                reported_records: records,
+            };
+            pages.apply(&Change::Lost(loss, i64::MAX));
+        };
+        lose("old", 9000, 0);
+        lose("payments", 3000, 2 * DAY_MS);
+        (1..1000).for_each(|it| lose(&format!("ci-{it}"), 2, 2 * DAY_MS + it));
+        lose("new", 1, 2 * DAY_MS + 1000);
+        let has = |group| pages.losses.iter().any(|it| it.group.as_deref() == Some(group));
+        assert_eq!(["old", "payments", "new"].map(has), [false, true, true]);
+        assert_eq!((pages.losses.len(), pages.omitted_losses.len()), (LOSSES_MAX, 1));
+    }
+
+    #[test]
     fn the_losses_of_a_stopped_group_are_news_once_and_those_of_a_running_one_each_time() {
         let lose = |pages: &mut Pages, at, committed_at| {
             let loss = Loss {
@@ -311,7 +374,7 @@ mod tests {
             (loss.records, loss.reported_records, loss.is_news(at))
         };
         let mut pages = Pages::default();
-        let habit = Habit { pause_ms: 1, returned_at: 2 };
+        let habit = Habit::after_return(Some(Habit::after_return(None, 10, 10)), 8, 20);
         pages.apply(&Change::Habit(PairKey::of_topic("g", TopicId([255; 16])), Some(habit)));
         assert_eq!(lose(&mut pages, 100, 0), (10, 10, true));
         assert_eq!(lose(&mut pages, 200, 150), (20, 20, true));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_health::{
     consumers::{Backlog, Habit, Limits, Look, Risk, Verdict, WARNING_MS, Wait},
-    lag::LAG_MAX,
+    lag::{LAG_MAX, records_behind},
 };
 use ottla_lean::SortedMap;
 use ottla_records::Offset;
@@ -199,7 +199,9 @@ impl Reviewer<'_> {
         now: i64,
     ) -> Option<Excuse> {
         let shown_lag = |it: &Observed<'_>| match it.place.stand {
-            Stand::Committed { offset, .. } => it.bounds.high_watermark.0.saturating_sub(offset.0).max(0),
+            Stand::Committed { offset, .. } => {
+                records_behind(offset.0, it.bounds.log_start.0..it.bounds.high_watermark.0)
+            }
             Stand::Queue { jobs, .. } => jobs,
             Stand::Fetching(_) | Stand::Fetched(_) | Stand::Uncommitted { .. } => 0,
         };
@@ -212,7 +214,7 @@ impl Reviewer<'_> {
         let mut waiting = observed.iter().filter(|it| it.look.lag() > 0).peekable();
         if waiting.peek().is_some() {
             let keeps_up = runs && waiting.any(|it| it.tracked.wait.has_moved());
-            let excuse = habit.map(|it| Excuse::Pauses(it.pause_ms)).filter(|_| !keeps_up);
+            let excuse = habit.and_then(Habit::usual_ms).map(Excuse::Pauses).filter(|_| !keeps_up);
             return excuse.or(keeps_up.then_some(Excuse::KeepsUp)).filter(|_| looks_wrong);
         }
         let is_blocked = |it: &&Observed<'_>| {

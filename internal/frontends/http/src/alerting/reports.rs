@@ -68,18 +68,22 @@ async fn own_report(services: &Services) -> Report {
             let command = case.command.map(|it| it.with_flags(&config.command_flags));
             Finding { subject: case.subject, detail: case.detail, command, size, ..template.clone() }
         });
+        let (ignored, fingerprints): (Vec<_>, Vec<_>) =
+            condition.fingerprints.into_iter().partition(|it| config.ignores_fingerprint(cause.code, it.0));
         let left_out =
-            (condition.left_out > 0).then(|| Finding { folded: condition.left_out, ..template.clone() });
-        for finding in cases.chain(left_out) {
+            Finding { folded: condition.left_out - ignored.len(), fingerprints, ..template.clone() };
+        let is_incomplete = condition.is_unknown || left_out.unidentified() > 0;
+        report.unknown_codes.extend(is_incomplete.then(|| cause.code.into()));
+        if !ignored.is_empty() {
+            report.unsent.push(Finding { fingerprints: ignored, ..template.clone() }.without_texts());
+        }
+        for finding in cases.chain((left_out.folded > 0).then_some(left_out)) {
             if is_note || config.ignores(&finding.code, &finding.subject) {
                 report.unsent.push(finding.without_texts());
             } else {
                 report.findings.push(finding);
             }
         }
-        report
-            .unknown_codes
-            .extend((condition.is_unknown || condition.left_out > 0).then(|| cause.code.into()));
     }
     report
 }

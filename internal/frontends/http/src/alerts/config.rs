@@ -3,6 +3,7 @@
 use hyper::Uri;
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting};
 use ottla_outbound::{UrlError, check_url};
+use ottla_storage::conditions::Fingerprint;
 use ottla_text::urls::without_secrets;
 
 use super::{
@@ -61,6 +62,10 @@ impl AlertConfig {
 
     pub(crate) fn ignores(&self, code: &str, subject: &str) -> bool {
         self.ignored.iter().any(|it| ignored::matches(it, code, subject))
+    }
+
+    pub(crate) fn ignores_fingerprint(&self, code: &str, case: Fingerprint) -> bool {
+        self.ignored.iter().any(|it| ignored::matches_fingerprint(it, code, case))
     }
 
     /// One for each entry of `alert.ignore` that has no effect.

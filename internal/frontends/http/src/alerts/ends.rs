@@ -1,11 +1,15 @@
 //! Tells whether a fault is gone when its case has disappeared. It may go on under another code, or nobody may observe it any more.
 
+use ottla_storage::conditions::fingerprint;
+
 use super::finding::{Finding, Report};
 
 /// The outcome for a case that a report lacks.
 pub(super) enum Absence<'a> {
     /// The report does not cover the case.
     Unknown,
+    /// The case may be among those that a broker has too many of to identify.
+    Crowded,
     /// The fault goes on as this note.
     Quiet(&'a Finding),
     /// Another alert tells the rest, or the operator has chosen to ignore the fault.
@@ -101,7 +105,12 @@ pub(super) fn absence<'a>(finding: &Finding, report: &'a Report) -> Absence<'a> 
     let others = report.findings.iter().filter(|it| it.code != finding.code).chain(&report.unsent);
     let mut later = others.filter_map(|it| Some((sequel(&it.code)?, it)));
     let of_subject = |wanted: Sequel| {
-        let is_about = |it: &Finding| it.subject == finding.subject || FULL_DISK.contains(&&*it.code);
+        let own = fingerprint(&finding.subject);
+        let is_about = |it: &Finding| {
+            it.subject == finding.subject
+                || it.fingerprints.iter().any(|(other, _)| *other == own)
+                || FULL_DISK.contains(&&*it.code)
+        };
         later.clone().find(|(sequel, it)| *sequel == wanted && is_about(it)).map(|it| it.1)
     };
     if finding.folded == 0 {
@@ -111,6 +120,9 @@ pub(super) fn absence<'a>(finding: &Finding, report: &'a Report) -> Absence<'a> 
             (None, None) if of_subject(Sequel::Repair).is_some() => return Absence::Repaired,
             (None, None) => {}
         }
+    }
+    if report.overflows(&finding.code) {
+        return Absence::Crowded;
     }
     if !report.covers(finding) {
         return Absence::Unknown;

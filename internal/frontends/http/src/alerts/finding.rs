@@ -1,6 +1,6 @@
 //! The faults that a broker reports to the sender of alerts. Brokers of different versions exchange these types.
 
-use ottla_storage::conditions::{Cause, Severity};
+use ottla_storage::conditions::{Cause, Fingerprint, Severity};
 use serde::{Deserialize, Serialize};
 
 /// A fault that has grown by this factor is reported again.
@@ -25,6 +25,9 @@ pub(crate) struct Finding {
     pub(crate) broker: Option<i32>,
     /// If this is above 0, the finding stands for so many cases that have no finding of their own.
     pub(crate) folded: usize,
+    /// Those cases with their sizes, as far as the broker knows them. A broker of version 0.6 reports none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) fingerprints: Vec<(Fingerprint, u64)>,
     /// 0 if the fault has no size.
     pub(crate) size: u64,
     /// Changes when its broker restarts. It is 0 for a broker of version 0.5.
@@ -48,15 +51,24 @@ impl Finding {
 
     /// Keeps only what identifies the case.
     pub(crate) fn without_texts(self) -> Self {
-        let Self { code, subject, broker, run, .. } = self;
-        Self { code, subject, broker, run, ..Self::default() }
+        let Self { code, subject, fingerprints, broker, run, .. } = self;
+        Self { code, subject, fingerprints, broker, run, ..Self::default() }
+    }
+
+    /// How many of its folded cases have no fingerprint.
+    pub(crate) fn unidentified(&self) -> usize {
+        self.folded.saturating_sub(self.fingerprints.len())
     }
 
     /// Whether the operator, who has heard `told`, should hear of this state too.
     pub(crate) fn is_worse_than(&self, told: &Self) -> bool {
-        let is_larger = self.code == told.code && told.size > 0 && self.size / WORSE_FACTOR >= told.size;
-        is_larger || (self.is_problem && !told.is_problem)
+        (self.code == told.code && has_grown(self.size, told.size)) || (self.is_problem && !told.is_problem)
     }
+}
+
+/// Whether a fault has become so much larger that the operator should hear of it again.
+pub(super) fn has_grown(size: u64, told_size: u64) -> bool {
+    told_size > 0 && size / WORSE_FACTOR >= told_size
 }
 
 /// The faults of one broker, or of several.
@@ -83,6 +95,11 @@ impl Report {
         self.unsent.extend(part.unsent);
         self.runs.push((Some(broker), part.runs.first().map_or(0, |it| it.1)));
         self.unknown_codes.extend(part.unknown_codes);
+    }
+
+    /// Whether a broker has more cases of this code than it can identify.
+    pub(crate) fn overflows(&self, code: &str) -> bool {
+        self.findings.iter().any(|it| it.code == code && it.unidentified() > 0)
     }
 
     /// Whether the report would have the finding if its case were still open.

@@ -1,6 +1,7 @@
 //! The entries of `alert.ignore`. Each is a code, or a code with a colon and a subject.
 
 use ottla_engine::settings::nearest;
+use ottla_storage::conditions::{Fingerprint, fingerprint};
 
 /// The codes of all conditions, one on each line.
 const CODES: &str = include_str!("codes.txt");
@@ -24,6 +25,12 @@ pub fn fault_of_ignored(entry: &str) -> Option<String> {
 pub(super) fn matches(entry: &str, code: &str, subject: &str) -> bool {
     let (ignored, only) = parts(entry);
     ignored == code && only.is_none_or(|it| it == subject.trim())
+}
+
+/// The same for a case whose subject is unknown.
+pub(super) fn matches_fingerprint(entry: &str, code: &str, case: Fingerprint) -> bool {
+    let (ignored, only) = parts(entry);
+    ignored == code && only.is_none_or(|it| fingerprint(it) == case)
 }
 
 pub(super) fn is_code(code: &str) -> bool {

@@ -150,6 +150,48 @@ fn a_stopped_group_stays_stuck_across_a_restart_and_then_becomes_a_note() {
 }
 
 #[test]
+fn one_outage_does_not_hide_the_next() {
+    let dir = scratch_dir();
+    let mut site = Site::new(dir.path());
+    let (topic, mut end) = (create(&mut site.client, "orders", 1), 0);
+    for expected in [&["billing"][..], &["billing"], &[]] {
+        commit_one(&mut site.client, "billing", &topic, 0, end);
+        site.wait(0);
+        end = site.produce(&topic, 5);
+        site.wait(6);
+        assert_eq!(site.subjects("group-stuck"), expected);
+        site.wait(4);
+    }
+}
+
+#[test]
+fn a_large_loss_stays_listed_among_hundreds_of_small_ones() {
+    let dir = scratch_dir();
+    let mut site = Site::new(dir.path());
+    let [orders, tests] = ["orders", "tests"].map(|it| create(&mut site.client, it, 1));
+    site.produce(&orders, 3000);
+    commit_one(&mut site.client, "payments", &orders, 0, 0);
+    delete(&mut site.client, 2, "orders", &[(0, 3000)]);
+    site.wait(1);
+    site.produce(&tests, 1);
+    (0..320).for_each(|it| commit_one(&mut site.client, &format!("ci-{it}"), &tests, 0, 0));
+    delete(&mut site.client, 2, "tests", &[(0, 1)]);
+    site.wait(1);
+    let site = site.restart(dir.path());
+    let large = "payments: a request has deleted 3000 unread records of topic orders";
+    assert!(site.broker.cases("records-lost").iter().any(|it| it == large));
+    let counts = || {
+        let mut all = site.broker.broker().conditions().all().into_iter();
+        all.find(|it| it.cause.code == "records-lost")
+            .map(|it| (it.cases.len(), it.left_out, it.fingerprints.len()))
+    };
+    // The notebook has 300 losses, and knows that there were more.
+    assert_eq!(counts(), Some((100, 201, 200)));
+    site.wait(26 * HOUR);
+    assert_eq!(counts(), Some((0, 0, 0)));
+}
+
+#[test]
 fn a_slow_group_falls_behind_and_one_that_catches_up_does_not() {
     let dir = scratch_dir();
     let mut site = Site::new(dir.path());
@@ -420,7 +462,7 @@ fn a_stopped_group_reports_its_losses_once_and_a_reset_is_no_loss() {
 }
 
 #[test]
-fn a_healthy_site_has_no_warning_after_its_second_day() {
+fn a_healthy_site_has_no_warning_after_its_third_day() {
     const STEP: u64 = 4;
     let dir = scratch_dir();
     let mut site = Site::new(dir.path());
@@ -445,7 +487,7 @@ fn a_healthy_site_has_no_warning_after_its_second_day() {
     let mut producer =
         Producer { name: "job", id: -1, epoch: -1 }.init(&mut site.client, 5, 900_000).unwrap();
     let (mut ends, mut paid, mut first_alerts) = ([0; 2], 0, 0);
-    for minute in (0..sample_or_full(4, 30) * DAY).step_by(STEP as usize) {
+    for minute in (0..sample_or_full(5, 30) * DAY).step_by(STEP as usize) {
         // The live consumers are one step behind.
         commit_one(&mut site.client, "live", &events, 0, ends[0]);
         commit_one(&mut site.client, "cache", &prices, 0, ends[1]);
@@ -469,7 +511,7 @@ fn a_healthy_site_has_no_warning_after_its_second_day() {
         }
         site.wait(STEP);
         let warnings = site.cases(Severity::Warning);
-        assert!(minute < 2 * DAY || warnings.is_empty(), "minute {minute}: {warnings:?}");
+        assert!(minute < 3 * DAY || warnings.is_empty(), "minute {minute}: {warnings:?}");
         first_alerts += warnings.len();
         if minute % (3 * DAY) == 2 * DAY + 20 * HOUR {
             site = site.restart(dir.path());

@@ -123,7 +123,10 @@ mod tests {
     fn a_group_that_catches_up_or_usually_returns_in_time_is_not_at_risk() {
         let limits = Limits { retention_ms: Some(DAY_MS), ..Limits::default() };
         assert_eq!(risk(limits, 20, 10, None), None);
-        let habit = |hours| Some(Habit { pause_ms: hours * HOUR, returned_at: 0 });
+        let habit = |hours: i64| {
+            let first = Habit::after_return(None, hours * HOUR, -hours * HOUR);
+            Some(Habit::after_return(Some(first), hours * HOUR, 0))
+        };
         assert_eq!([18, 24].map(|it| risk(limits, 19, 0, habit(it)).is_some()), [false, true]);
     }
 }

@@ -224,8 +224,9 @@ mod tests {
     }
 
     #[test]
-    fn a_nightly_job_is_healthy_after_its_first_return_until_it_misses_a_night() {
+    fn a_nightly_job_is_healthy_after_its_second_return_until_it_misses_a_night() {
         let at = |minute: i64| (minute.min(20 * 1440) / 1440 * 1440, 0, minute);
-        assert_eq!(changes(23 * 1440, at), [(6, Stuck), (1440, Healthy), (21 * 1440 + 366, Stuck)]);
+        let learning = [(6, Stuck), (1440, Healthy), (1446, Stuck), (2880, Healthy)];
+        assert_eq!(changes(23 * 1440, at), [&learning[..], &[(21 * 1440 + 366, Stuck)]].concat());
     }
 }

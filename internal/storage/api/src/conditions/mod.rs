@@ -21,7 +21,7 @@ pub use ottla_health::{
 use self::row::Row;
 pub use self::{
     budget_advice::BudgetAdvice,
-    row::{Condition, OpenCase},
+    row::{Condition, Fingerprint, OpenCase, fingerprint},
 };
 use crate::Clock;
 
@@ -65,7 +65,7 @@ impl Conditions {
 
     /// Ends the case with this subject, if there is one.
     pub fn clear(&self, cause: &'static Cause, subject: &str) {
-        self.retain(cause, &|case| case.subject != ottla_health::shortened(subject));
+        self.lock().row(cause).clear(ottla_health::shortened(subject));
     }
 
     /// Ends the cases of a cause that `stays` rejects. It must not use the table.
@@ -79,12 +79,17 @@ impl Conditions {
     }
 
     /// Replaces all cases of a cause by the result of a measurement.
-    pub fn set(&self, cause: &'static Cause, mut cases: Vec<Case>) {
+    pub fn set(&self, cause: &'static Cause, cases: Vec<Case>) {
+        self.set_some(cause, cases, false);
+    }
+
+    /// Like [`set`](Self::set). `has_more` tells that there are further cases, which the caller had no space for.
+    pub fn set_some(&self, cause: &'static Cause, mut cases: Vec<Case>, has_more: bool) {
         let (now, mut table) = (self.clock.monotonic(), self.lock());
         if let Some(advice) = &table.budget_advice {
             cases.iter_mut().for_each(|case| advice.complete(cause, case));
         }
-        table.row(cause).set(cases, now);
+        table.row(cause).set(cases, has_more, now);
     }
 
     /// Notes that a measurement has failed. The cases stay as they are until the next [`set`](Self::set).

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::{
-    row::{CASES_MAX, log_line},
+    row::{CASES_MAX, FINGERPRINTS_MAX, log_line},
     *,
 };
 use crate::ManualClock;
@@ -65,14 +65,56 @@ fn a_failed_measurement_ends_nothing() {
 fn clients_cannot_make_the_table_large() {
     for (name_len, kept) in [(1, CASES_MAX), (32_000, 2)] {
         let (clock, table) = table();
-        for number in 0..1000 {
+        for number in 0..2000 {
             let case = Case::new(&number.to_string(), &"");
             table.raise(&PASSING, case.naming(Named::Group("g".repeat(name_len))));
         }
-        assert_eq!((table.all()[0].cases.len(), table.all()[0].left_out), (kept, 1));
+        assert_eq!((table.all()[0].cases.len(), table.all()[0].left_out), (kept, FINGERPRINTS_MAX + 1));
         clock.advance(Duration::from_secs(600));
         assert_eq!((table.all()[0].cases.len(), table.all()[0].left_out), (0, 0));
     }
+}
+
+#[test]
+fn a_full_list_takes_a_new_case_and_keeps_a_large_one() {
+    for is_measured in [false, true] {
+        let ((clock, table), mut all) = (table(), Vec::new());
+        let mut begin = |subject: &str, size| {
+            clock.advance(Duration::from_millis(1));
+            all.push(Case::new(subject, &"").with_size(size));
+            match is_measured {
+                true => table.set(&PASSING, all.clone()),
+                false => table.raise(&PASSING, all[all.len() - 1].clone()),
+            }
+            assert!(table.cases("passing").iter().any(|it| it.subject == subject), "{subject}");
+        };
+        (0..200).for_each(|it| begin(&format!("early-{it}"), 1));
+        begin("payments", 3000);
+        (0..200).for_each(|it| begin(&format!("late-{it}"), 1));
+        let Condition { cases, left_out, fingerprints, .. } = table.all().remove(0);
+        assert!(cases.iter().any(|it| it.case.subject == "payments"));
+        assert_eq!((cases.len(), left_out, fingerprints.len()), (CASES_MAX, 301, 301));
+
+        // A case that was left out is not new when it is raised again, but it returns when it has grown.
+        assert!(fingerprints.contains(&(fingerprint("late-0"), 1)));
+        for (size, is_listed) in [(1, false), (50, true)] {
+            clock.advance(Duration::from_secs(1));
+            table.raise(&PASSING, Case::new("late-0", &"").with_size(size));
+            assert_eq!(table.cases("passing").iter().any(|it| it.subject == "late-0"), is_listed);
+            assert_eq!(table.all()[0].left_out, 301);
+        }
+    }
+}
+
+#[test]
+fn a_case_that_only_its_work_can_end_keeps_its_place() {
+    let (clock, table) = table();
+    for number in 0..CASES_MAX + 2 {
+        clock.advance(Duration::from_secs(1));
+        table.raise(&LASTING, Case::new(&number.to_string(), &""));
+    }
+    table.clear(&LASTING, "100");
+    assert_eq!(table.all()[0].fingerprints, [(fingerprint("101"), 0)]);
 }
 
 #[test]

@@ -3,10 +3,17 @@
 //! The ledger has no queue of messages. Each entry compares what the operator was told with what is true now, so a receiver that
 //! was down gets one message with everything that it has missed.
 
+mod cases;
+mod fold;
+
+use std::cmp::Reverse;
+
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::crc::crc32c;
+use ottla_storage::conditions::fingerprint;
 use serde::{Deserialize, Serialize};
 
+use self::fold::Fold;
 use super::{
     ends::{Absence, absence},
     finding::{Finding, Report},
@@ -24,8 +31,6 @@ const GATHERING_MAX: i64 = 30_000;
 /// After a burst of this many messages, one more goes out in each interval. A new kind of problem does not wait for that.
 const BURST: i64 = 10;
 const MESSAGE_INTERVAL: i64 = 10 * MINUTE;
-/// Further cases of a code share one entry.
-const CASES_MAX: usize = 20;
 /// The message with a new case of this code says that all earlier alerts have ended.
 const RESTORED: &str = "data-restored";
 const STOPPED: &str = "broker-stopped";
@@ -51,7 +56,7 @@ pub(crate) struct Ledger {
 }
 
 /// Changes whenever a ledger is worth saving.
-pub(crate) type Summary = (i64, [usize; 4]);
+pub(crate) type Summary = (i64, [usize; 5]);
 
 #[derive(Clone, Deserialize, Serialize)]
 struct Entry {
@@ -61,12 +66,15 @@ struct Entry {
     seen_at: i64,
     calm: i64,
     told: Told,
-    /// Whether the fault goes on as a note, or is from before a restore. It needs no reminders, and is news if it returns.
+    /// Whether the fault goes on as a note, is from before a restore, or is lost among too many others. It needs no reminders, and is news if it returns.
     #[serde(default)]
     is_quiet: bool,
     /// Whether the case has disappeared without showing that its fault is gone.
     #[serde(default)]
     is_unobserved: bool,
+    /// Only the entry for the folded cases of a code uses it. The size of its finding is the number of further, unidentified cases.
+    #[serde(default, skip_serializing_if = "Fold::is_empty")]
+    fold: Fold,
 }
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -101,6 +109,11 @@ fn rank(finding: &Finding) -> Option<usize> {
     STAGES.iter().find_map(|codes| codes.iter().position(|it| *it == finding.code))
 }
 
+/// A message names only the first cases of a code, so the largest come first.
+fn place_in_message(it: &Finding) -> impl Ord {
+    (!it.is_problem, &it.code, it.expires, it.folded > 0, Reverse(it.size), &it.subject)
+}
+
 impl Ledger {
     /// Starts again if the URL has changed, because the new receiver has heard nothing.
     pub(crate) fn address_to(&mut self, url: &str) {
@@ -117,8 +130,7 @@ impl Ledger {
             return self;
         }
         let (mut newer, mut older) = if other.rounds > self.rounds { (other, self) } else { (self, other) };
-        let is_known = |entry: &Entry| newer.entries.iter().any(|it| key(&it.finding) == key(&entry.finding));
-        older.entries.retain(|it| matches!(it.told, Told::Lasts(..)) && !is_known(it));
+        older.entries.retain(|it| matches!(it.told, Told::Lasts(..)) && !newer.has(&it.finding));
         newer.entries.extend(older.entries);
         newer
     }
@@ -131,45 +143,28 @@ impl Ledger {
     /// Compares the entries with the present faults.
     pub(crate) fn observe(&mut self, report: &Report, now: i64) {
         self.follow_clock(now);
-        self.entries.retain(|it| !matches!(it.told, Told::Ended) || now < it.seen_at + MEMORY);
-        let is_new = |finding: &Finding| self.entries.iter().all(|it| key(&it.finding) != key(finding));
-        if report.findings.iter().any(|it| it.code == RESTORED && is_new(it)) {
+        self.forget_ended(now);
+        if report.findings.iter().any(|it| it.code == RESTORED && !self.has(it)) {
             // So the operator hears again of the faults that remain.
             self.entries.iter_mut().for_each(|it| it.is_quiet = true);
         }
-        let mut present = SortedMap::<_, &Finding>::new();
-        for finding in &report.findings {
-            let known = present
-                .entry((key(finding), finding.broker.filter(|_| finding.folded > 0)))
-                .or_insert(finding);
-            // Several brokers can have a case with the same subject.
-            let is_worse = (rank(finding), known.size) < (rank(known), finding.size);
-            *known = if is_worse { finding } else { known };
-        }
-        let mut folded = SortedMap::<_, Finding>::new();
-        let mut noted = Vec::new();
-        for finding in present.into_values() {
-            if finding.folded == 0 && self.has_place_for(finding) {
-                noted.push(self.note(finding.clone(), now));
-            } else {
-                let empty = || Finding {
-                    subject: String::new(),
-                    detail: String::new(),
-                    folded: 0,
-                    ..finding.clone()
-                };
-                folded.entry(&finding.code).or_insert_with(empty).folded += finding.folded.max(1);
-            }
-        }
-        // The other stages of a fault have their entry already.
-        for finding in folded.into_values().filter(|it| rank(it).is_none()) {
-            noted.push(self.note(Finding { size: finding.folded as u64, ..finding }, now));
-        }
-        for (index, entry) in self.entries.iter_mut().enumerate() {
-            if !matches!(entry.told, Told::Ended) && !noted.contains(&index) {
+        let mut by_code = SortedMap::<&str, Vec<&Finding>>::new();
+        report.findings.iter().for_each(|it| by_code.entry(key(it).0).or_default().push(it));
+        for entry in self.entries.iter_mut().filter(|it| !matches!(it.told, Told::Ended)) {
+            if !by_code.get(key(&entry.finding).0).is_some_and(|findings| entry.is_among(findings)) {
                 entry.miss(report, now);
             }
         }
+        for (code, findings) in by_code {
+            if rank(findings[0]).is_none() {
+                self.observe_cases(code, &findings, report, now);
+            } else if let Some(worst) =
+                findings.iter().filter(|it| it.folded == 0).min_by_key(|it| (rank(it), Reverse(it.size)))
+            {
+                self.note((*worst).clone(), now);
+            }
+        }
+        self.limit_quiet(now);
         self.is_undelivered &= self.entries.iter().any(|it| it.change(now).is_some());
     }
 
@@ -195,12 +190,7 @@ impl Ledger {
             self.entries.iter().filter_map(|it| Some((it.change(now)?, it.told_finding(now)))),
         );
         changes.lean_sort_by(|(one, first), (other, second)| {
-            (one, !first.is_problem, &first.code, first.expires).cmp(&(
-                other,
-                !second.is_problem,
-                &second.code,
-                second.expires,
-            ))
+            one.cmp(other).then_with(|| place_in_message(first).cmp(&place_in_message(second)))
         });
         changes
     }
@@ -210,11 +200,12 @@ impl Ledger {
         self.is_undelivered = false;
         self.rested_at = (self.rested_at.max(now) + MESSAGE_INTERVAL).min(now + BURST * MESSAGE_INTERVAL);
         for entry in &mut self.entries {
+            entry.fold.untold = 0;
             match entry.change(now) {
                 Some(Change::Begun | Change::Lasts) => {
                     entry.told = Told::Lasts(now, entry.finding.clone().into())
                 }
-                Some(Change::Passed | Change::Ended) => entry.told = Told::Ended,
+                Some(Change::Passed | Change::Ended) => entry.end(),
                 None => {}
             }
         }
@@ -232,12 +223,12 @@ impl Ledger {
 
     /// Counts the reported cases as present until now, because no broker has run to observe them.
     pub(crate) fn hold(&mut self, now: i64) {
-        self.reported().for_each(|it| it.seen_at = now);
+        self.reported().for_each(|it| it.hold(now));
     }
 
     /// Keeps the reported cases from ending. A broker that has just started has not noticed its faults yet, but it knows that it runs.
     pub(crate) fn hold_undetected(&mut self, now: i64) {
-        self.reported().filter(|it| it.finding.code != STOPPED).for_each(|it| it.seen_at = now);
+        self.reported().filter(|it| it.finding.code != STOPPED).for_each(|it| it.hold(now));
     }
 
     fn reported(&mut self) -> impl Iterator<Item = &mut Entry> {
@@ -247,7 +238,8 @@ impl Ledger {
     pub(crate) fn summary(&self) -> Summary {
         let count = |is_counted: fn(&&Entry) -> bool| self.entries.iter().filter(is_counted).count();
         let (ended, quiet) = (count(|it| matches!(it.told, Told::Ended)), count(|it| it.is_quiet));
-        (self.rested_at, [self.entries.len(), self.untold().count(), ended, quiet])
+        let folded = self.entries.iter().map(|it| it.fold.len()).sum();
+        (self.rested_at, [self.entries.len(), self.untold().count(), ended, quiet, folded])
     }
 
     /// The entries of which the operator has not heard, each with the time of its change.
@@ -257,41 +249,18 @@ impl Ledger {
             .filter_map(|it| if let Told::Nothing(since) = it.told { Some((since, it)) } else { None })
     }
 
-    /// While cases are folded, a further one may be among them. So it gets no entry of its own. Quiet entries take no place, or
-    /// a few stopped groups would keep the names of all further ones out of the messages.
-    fn has_place_for(&self, finding: &Finding) -> bool {
-        let same_code = || self.entries.iter().filter(|it| it.finding.code == finding.code && !it.is_quiet);
-        self.entries.iter().any(|it| key(&it.finding) == key(finding))
-            || (same_code().count() < CASES_MAX
-                && same_code().all(|it| it.finding.folded == 0 || matches!(it.told, Told::Ended)))
+    fn has(&self, finding: &Finding) -> bool {
+        let case = fingerprint(&finding.subject);
+        self.entries.iter().any(|it| {
+            key(&it.finding) == key(finding) || (it.finding.code == finding.code && it.fold.has(case))
+        })
     }
 
-    /// Returns the index of the finding's entry.
-    fn note(&mut self, finding: Finding, now: i64) -> usize {
-        let Some(index) = self.entries.iter().position(|it| key(&it.finding) == key(&finding)) else {
-            self.entries.push(Entry {
-                finding,
-                seen_at: now,
-                calm: CALM_MIN,
-                told: Told::Nothing(now),
-                is_quiet: false,
-                is_unobserved: false,
-            });
-            return self.entries.len() - 1;
-        };
-        let entry = &mut self.entries[index];
-        match &mut entry.told {
-            Told::Ended => (entry.told, entry.calm) = (Told::Nothing(now), (2 * entry.calm).min(CALM_MAX)),
-            Told::Lasts(_, told) if entry.is_quiet || finding.is_worse_than(told) => {
-                entry.told = Told::Nothing(now)
-            }
-            // The first known size is the measure for later ones.
-            Told::Lasts(_, told) if told.size == 0 && told.code == finding.code => told.size = finding.size,
-            _ => {}
+    fn note(&mut self, finding: Finding, now: i64) {
+        match self.entries.iter_mut().find(|it| key(&it.finding) == key(&finding)) {
+            Some(entry) => entry.note(finding, now),
+            None => self.entries.push(Entry::new(finding, Told::Nothing(now), now)),
         }
-        (entry.finding, entry.seen_at) = (finding, now);
-        (entry.is_quiet, entry.is_unobserved) = (false, false);
-        index
     }
 
     /// A clock that was set back must not delay a message.
@@ -307,19 +276,57 @@ impl Ledger {
 }
 
 impl Entry {
+    fn new(finding: Finding, told: Told, now: i64) -> Self {
+        Self {
+            finding,
+            seen_at: now,
+            calm: CALM_MIN,
+            told,
+            is_quiet: false,
+            is_unobserved: false,
+            fold: Fold::default(),
+        }
+    }
+
+    /// Notes the present state of its case.
+    fn note(&mut self, finding: Finding, now: i64) {
+        match &mut self.told {
+            Told::Ended => (self.told, self.calm) = (Told::Nothing(now), (2 * self.calm).min(CALM_MAX)),
+            Told::Lasts(_, told) if self.is_quiet || finding.is_worse_than(told) => {
+                self.told = Told::Nothing(now)
+            }
+            // The first known size is the measure for later ones.
+            Told::Lasts(_, told) if told.size == 0 && told.code == finding.code => told.size = finding.size,
+            _ => {}
+        }
+        (self.finding, self.seen_at) = (finding, now);
+        (self.is_quiet, self.is_unobserved) = (false, false);
+    }
+
+    fn hold(&mut self, now: i64) {
+        self.seen_at = now;
+        self.fold.hold(now);
+    }
+
+    fn end(&mut self) {
+        (self.told, self.fold) = (Told::Ended, Fold::default());
+    }
+
     /// Notes that the report lacks its case.
     fn miss(&mut self, report: &Report, now: i64) {
         let absence = absence(&self.finding, report);
         self.is_unobserved = matches!(absence, Absence::Unobserved);
         match absence {
-            Absence::Unknown => self.seen_at = now,
+            Absence::Unknown => self.hold(now),
+            Absence::Crowded => (self.seen_at, self.is_quiet) = (now, true),
             Absence::Quiet(note) => {
                 (self.finding.broker, self.finding.run) = (note.broker, note.run);
                 (self.seen_at, self.is_quiet) = (now, true);
             }
             // The entry stays for a while, or the ledger of another broker would bring it back.
             Absence::Replaced if now >= self.seen_at + self.calm => {
-                (self.told, self.seen_at) = (Told::Ended, now)
+                self.end();
+                self.seen_at = now;
             }
             Absence::Repaired => {
                 self.finding.expires = false;
@@ -350,7 +357,12 @@ impl Entry {
             _ => &self.finding,
         };
         let is_over = now >= self.seen_at + self.calm;
-        Finding { expires: finding.expires || (is_over && self.is_unobserved), ..finding.clone() }
+        // News of a fold counts only its new cases. The unidentified ones may be new too.
+        let folded = match self.change(now) {
+            Some(Change::Begun) if self.fold.untold > 0 => self.fold.untold + finding.size as usize,
+            _ => finding.folded,
+        };
+        Finding { expires: finding.expires || (is_over && self.is_unobserved), folded, ..finding.clone() }
     }
 }
 

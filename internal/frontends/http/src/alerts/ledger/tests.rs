@@ -1,4 +1,4 @@
-use super::{Change::*, *};
+use super::{Change::*, cases::CASES_MAX, *};
 
 fn case(code: &str, subject: &str) -> Finding {
     Finding {
@@ -62,7 +62,101 @@ fn a_flapping_condition_and_ever_new_cases_cause_few_messages() {
     let messages =
         run(&mut ledger, 0..86_400, |second| report([case("refused-topic", &format!("t{second}"))]));
     assert!(messages.len() <= 10 + 144, "{}", messages.len());
-    assert!(ledger.entries.len() <= CASES_MAX + 1);
+    assert!(ledger.entries.len() <= 2 * CASES_MAX + 1);
+    let mut ledger = Ledger::default();
+    let crowd = |second| table((0..500).map(|it| lost(&format!("{second}-{it}"), 1)));
+    assert!(run(&mut ledger, 0..3000, crowd).len() <= 10 + 5);
+    assert!(ledger.entries.len() <= 2 * CASES_MAX + 1);
+    assert!(ledger.entries.iter().all(|it| it.fold.len() <= 500 + fold::ABSENT_MAX));
+}
+
+fn lost(group: &str, size: u64) -> Finding {
+    Finding { size, ..case("records-lost", group) }
+}
+
+fn small_losses(numbers: std::ops::Range<i64>) -> impl Iterator<Item = Finding> {
+    numbers.map(|it| lost(&format!("ci-{it}"), 1))
+}
+
+/// The report of a broker that lists the first 100 cases, and has the fingerprints of the next 1,000.
+fn table(cases: impl IntoIterator<Item = Finding>) -> Report {
+    let mut listed = Vec::from_iter(cases);
+    let rest = listed.split_off(listed.len().min(100));
+    let fingerprints = rest.iter().take(1000).map(|it| (fingerprint(&it.subject), it.size)).collect();
+    listed.extend((!rest.is_empty()).then(|| Finding { folded: rest.len(), fingerprints, ..lost("", 0) }));
+    Report {
+        unknown_codes: Vec::from_iter((rest.len() > 1000).then(|| "records-lost".into())),
+        ..report(listed)
+    }
+}
+
+#[test]
+fn a_new_case_is_named_however_many_are_open() {
+    for (open, size) in [(22, 3000), (22, 1), (500, 3000), (500, 0), (1500, 1)] {
+        let mut ledger = Ledger::default();
+        let first = run(&mut ledger, 0..100, |_| table(small_losses(0..open)));
+        assert_eq!(first, [(10, Begun, "records-lost".into(), open as usize)]);
+        // One case ends in the same round, so their number stays the same.
+        let later = |_| table([lost("payments", size)].into_iter().chain(small_losses(0..open - 1)));
+        let mut heard = heard(&mut ledger, 100..400, later);
+        heard.retain(|it| it.starts_with("Begun"));
+        assert_eq!(heard, ["Begun records-lost payments"], "{open} {size}");
+    }
+}
+
+#[test]
+fn a_folded_case_is_news_only_when_it_is_new_or_has_grown() {
+    let mut ledger = Ledger::default();
+    run(&mut ledger, 0..100, |_| table(small_losses(0..500)));
+    // After a restart, the broker lists other cases.
+    let mut ledger: Ledger = serde_json::from_value(serde_json::json!(ledger)).unwrap();
+    assert_eq!(run(&mut ledger, 100..400, |_| table(small_losses(250..500).chain(small_losses(0..250)))), []);
+    assert_eq!(
+        run(&mut ledger, 400..500, |_| table(small_losses(0..502))),
+        [(410, Begun, "records-lost".into(), 2)]
+    );
+    let grown = |_| table([lost("ci-501", 10)].into_iter().chain(small_losses(0..501)));
+    assert_eq!(heard(&mut ledger, 500..600, grown), ["Begun records-lost ci-501"]);
+}
+
+#[test]
+fn cases_that_end_one_after_the_other_make_no_older_one_news() {
+    let mut ledger = Ledger::default();
+    run(&mut ledger, 0..100, |_| table(small_losses(0..2000)));
+    let messages = run(&mut ledger, 100..3000, |second| table(small_losses(second - 100..2000)));
+    assert!(messages.iter().all(|it| it.1 == Ended) && !messages.is_empty(), "{messages:?}");
+}
+
+#[test]
+fn small_cases_neither_end_a_large_one_nor_hide_its_end() {
+    for small in [500, 1500] {
+        let mut ledger = Ledger::default();
+        heard(&mut ledger, 0..100, |_| report([lost("payments", 3000)]));
+        let crowded = |_| table(small_losses(0..small).chain([lost("payments", 3000)]));
+        let lines = heard(&mut ledger, 100..1000, crowded);
+        assert!(lines.iter().all(|it| it.starts_with("Begun") && !it.contains("payments")), "{lines:?}");
+        let lines = heard(&mut ledger, 1000..1200, |_| table(small_losses(0..500)));
+        assert!(lines.contains(&"Resolved records-lost payments".into()), "{lines:?}");
+    }
+}
+
+#[test]
+fn the_largest_new_case_comes_first_in_a_message_that_had_to_wait() {
+    let mut ledger = Ledger::default();
+    for round in 0..50 {
+        let large = (round >= 25).then(|| lost("payments", 3000));
+        ledger.observe(&report(small_losses(0..2 * round).chain(large)), round * 10_000);
+    }
+    assert_eq!(ledger.due(500_000)[0].1.subject, "payments");
+}
+
+#[test]
+fn the_ledger_of_another_broker_does_not_bring_back_a_folded_case() {
+    let mut ledger = Ledger::default();
+    run(&mut ledger, 0..100, |_| table(small_losses(0..20)));
+    let older = ledger.clone();
+    run(&mut ledger, 100..200, |_| table(small_losses(0..60)));
+    assert_eq!(ledger.merge(older).entries.len(), CASES_MAX + 1);
 }
 
 #[test]
