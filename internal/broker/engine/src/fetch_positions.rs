@@ -33,7 +33,7 @@ const RUNNING_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// A client id at an address.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Fetcher([u32; 2]);
+pub struct Fetcher(pub(crate) [u32; 2]);
 
 /// The answer to a fetch in one partition.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +56,32 @@ pub(crate) struct FetchPositions {
     skips: Mutex<HashMap<LogId, Vec<Skip>>>,
     /// The latest deletion comes last. Its lock comes before that of `all`.
     old: Mutex<VecDeque<OldPosition>>,
+    /// The reads of logs that other brokers lead. Its lock comes last.
+    pub(crate) unsent: Mutex<HashMap<(LogId, Fetcher), UnsentReads>>,
+}
+
+/// What a follower has [yet to tell the leader](crate::followed_reads) about a client.
+#[derive(Default)]
+pub(crate) struct UnsentReads {
+    /// The end of the log, if the client has asked for it before these fetches.
+    pub(crate) offered_end: Option<Offset>,
+    pub(crate) first: Option<Fetched>,
+    pub(crate) last: Option<Fetched>,
+}
+
+impl UnsentReads {
+    pub(crate) fn add_end(&mut self, end: Offset) {
+        *self = Self { offered_end: Some(end), ..Self::default() };
+    }
+
+    pub(crate) fn add_fetch(&mut self, fetched: Fetched) {
+        match &mut self.last {
+            _ if self.first.is_none() => self.first = Some(fetched),
+            // Only an eventful fetch makes a client known.
+            Some(last) if !fetched.is_eventful => last.reached = fetched.reached,
+            last => *last = Some(fetched),
+        }
+    }
 }
 
 /// A client that was fetching from a partition at the deletion of its topic.

@@ -22,7 +22,7 @@
 //! | `catalog` | the current topics, and the rules for changing them |
 //! | `deletions`, `losses` | log the deletions that somebody has asked for; report the unread records that go |
 //! | `env`, `memory_waits`, `failures` | the storage, the clock and the reports that every part uses |
-//! | `notebook`, `reviews`, `fetch_positions` | what the broker remembers about consumers, in the store and in memory |
+//! | `notebook`, `reviews`, `fetch_positions`, `followed_reads` | what the broker remembers about consumers, in the store and in memory |
 //! | `reader_holds` | the records that retention must keep for groups |
 //! | `ownership` | which broker serves a log, a group or a transaction |
 //! | `topics`, `live_settings`, `route_sources`, `metrics`, `watch` and the rest | basic types |
@@ -41,6 +41,7 @@ mod env;
 pub mod failures;
 mod fetch_positions;
 mod followed;
+mod followed_reads;
 mod forwarders;
 pub mod groups;
 mod internal;

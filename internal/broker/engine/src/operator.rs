@@ -23,6 +23,7 @@ use crate::{
     Controller, Env, MQTT_STATE_TOPIC, Security,
     conditions::Monitor,
     delivery::ScheduleError,
+    followed_reads::{self, LOSSES_CALL, READS_CALL},
     ownership::{AWAITS_GROUPS, CATCH_UP},
     queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL},
     reader_holds::HOLD_CALL,
@@ -236,6 +237,12 @@ impl Operator {
                     let _ = answer.send(operator.monitor.queues.answer_rivals(question));
                 } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
                     operator.monitor.queues.hold_for_peer(positions);
+                    let _ = answer.send(Bytes::new());
+                } else if let Some(reads) = body.strip_prefix(READS_CALL) {
+                    followed_reads::note_for_peer(&operator.env, reads);
+                    let _ = answer.send(Bytes::new());
+                } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
+                    followed_reads::count_losses_for_peer(&operator.env, starts).await;
                     let _ = answer.send(Bytes::new());
                 } else if body == AWAITS_GROUPS {
                     let _ = answer.send(Bytes::new());

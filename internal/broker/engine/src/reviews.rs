@@ -3,11 +3,17 @@
 use std::{
     collections::HashMap,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    time::Duration,
 };
 
 use ottla_records::{LogId, Offset};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use crate::fetch_positions::POSITION_BYTES;
+
+/// How long a consumer waits for the count of its loss.
+pub(crate) const COUNT_PATIENCE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Reviews {
     /// Whether the last review has succeeded in time. It is sent after each one.
@@ -24,6 +30,11 @@ impl Reviews {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let (is_working, counted, bytes, is_requested) = Default::default();
         Self { is_working, counted, bytes_max, bytes, is_requested }
+    }
+
+    /// The most fetch positions to keep.
+    pub(crate) fn positions_max(&self) -> usize {
+        self.bytes_max / 4 / POSITION_BYTES
     }
 
     pub(crate) fn counted(&self, log: LogId) -> Offset {

@@ -33,20 +33,25 @@ use tokio::time::timeout;
 
 use self::review::Reviewer;
 use crate::{
-    Broker, Env, fetch_positions::POSITION_BYTES, groups::GroupSettings, losses, notebook::GroupKey,
+    Broker, followed_reads, groups::GroupSettings, losses, notebook::GroupKey, reviews::COUNT_PATIENCE,
 };
 pub use crate::{
     fetch_positions::{Fetched, Fetcher},
     losses::DeletedTopic,
 };
 
-/// How long a consumer waits for the count of its loss.
-const COUNT_PATIENCE: Duration = Duration::from_secs(5);
-
 /// Reviews the groups as long as the broker serves clients. It never returns.
 #[boxed]
 pub async fn watch_groups(broker: Arc<Broker>, settings: GroupSettings) {
-    let (mut reviewer, reviews) = (Reviewer::new(&broker, settings), &broker.env().reviews);
+    tokio::select! {
+        biased;
+        () = keep_reviewing(&broker, settings) => {}
+        never = followed_reads::keep_sending(broker.env()), if broker.ownership().may_lag() => match never {},
+    }
+}
+
+async fn keep_reviewing(broker: &Arc<Broker>, settings: GroupSettings) {
+    let (mut reviewer, reviews) = (Reviewer::new(broker, settings), &broker.env().reviews);
     reviews.is_working.send_replace(true);
     loop {
         if reviewer.is_due() {
@@ -60,7 +65,13 @@ pub async fn watch_groups(broker: Arc<Broker>, settings: GroupSettings) {
 /// Notes the answers to a fetch.
 pub fn note_fetch(broker: &Broker, fetcher: Fetcher, answers: impl Iterator<Item = Fetched>, now: Duration) {
     let env = broker.env();
-    env.fetch_positions.note(fetcher, answers, now, positions_max(env));
+    let view = env.ownership.may_lag().then(|| env.ownership.view());
+    let answers = answers.inspect(|fetched| {
+        if let Some(view) = &view {
+            followed_reads::note(env, view, (fetched.log, fetcher), |unsent| unsent.add_fetch(*fetched));
+        }
+    });
+    env.fetch_positions.note(fetcher, answers, now, env.reviews.positions_max());
 }
 
 /// Notes that a client has found no commit of a group in these partitions.
@@ -73,18 +84,22 @@ pub fn note_start(
     let (env, topics, key) = (broker.env(), broker.topics(), GroupKey::of(group));
     let logs = partitions.filter_map(|it| topics.with_id(it.topic)?.partition(it.partition.0));
     let mut starts = env.fetch_positions.starts.lock();
-    let room = (positions_max(env) / 4).saturating_sub(starts.len());
+    let room = (env.reviews.positions_max() / 4).saturating_sub(starts.len());
     starts.extend(logs.take(room).map(|log| (key.in_log(log.id()), fetcher)));
 }
 
 /// Notes that a client has learnt the end of a log.
 pub fn note_end(broker: &Broker, fetcher: Fetcher, log: LogId, end: Offset) {
     let env = broker.env();
-    env.fetch_positions.note_end((log, fetcher), end, env.clock.monotonic(), positions_max(env));
+    env.fetch_positions.note_end((log, fetcher), end, env.clock.monotonic(), env.reviews.positions_max());
+    if env.ownership.may_lag() {
+        followed_reads::note(env, &env.ownership.view(), (log, fetcher), |unsent| unsent.add_end(end));
+    }
 }
 
-fn positions_max(env: &Env) -> usize {
-    env.reviews.bytes_max / 4 / POSITION_BYTES
+/// Call it before a client learns the starts of logs that this broker may follow.
+pub async fn count_losses_at_leaders(broker: &Broker, starts: impl Iterator<Item = (LogId, Offset)>) {
+    followed_reads::count_losses_at_leaders(broker.env(), starts).await;
 }
 
 /// Call it before a client learns the start of a log.

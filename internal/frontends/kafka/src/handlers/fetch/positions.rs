@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_engine::unread::{Fetched, count_losses_first, note_fetch};
+use ottla_engine::unread::{Fetched, count_losses_at_leaders, count_losses_first, note_fetch};
 use ottla_protocol::ErrorCode;
 
 use super::slots::Slot;
@@ -31,6 +31,10 @@ pub(super) async fn report(context: &Context, slots: &[Slot<'_>], now: Duration)
     });
     note_fetch(context.broker(), fetcher, fetched, now);
     if has_lost {
+        let starts = slots.iter().filter(|slot| is_overtaken(slot));
+        let starts =
+            starts.filter_map(|slot| Some((slot.log.as_ref().ok()?.id(), slot.result.bounds?.log_start)));
+        Box::pin(count_losses_at_leaders(context.broker(), starts)).await;
         for log in slots.iter().filter(|slot| is_overtaken(slot)).flat_map(|slot| &slot.log) {
             count_losses_first(context.broker(), log).await;
         }
