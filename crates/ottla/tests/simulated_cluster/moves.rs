@@ -21,9 +21,6 @@ use super::{
     site::{Site, until},
 };
 
-/// The version that KafkaJS sends.
-const VERSION: i16 = 7;
-
 fn request(bytes: usize) -> ProduceRequest {
     let partition_data =
         vec![PartitionProduceData { records: batch_at(0, bytes).into(), ..Default::default() }];
@@ -32,7 +29,7 @@ fn request(bytes: usize) -> ProduceRequest {
 }
 
 fn produce(client: &mut TestClient, bytes: usize) -> Result<i64, ErrorCode> {
-    let answer = client.call(VERSION, &request(bytes)).responses.remove(0).partition_responses.remove(0);
+    let answer = client.call(9, &request(bytes)).responses.remove(0).partition_responses.remove(0);
     if answer.error_code.is_none() { Ok(answer.base_offset) } else { Err(answer.error_code) }
 }
 
@@ -49,21 +46,6 @@ fn a_broker_relays_for_old_metadata_unless_a_retry_is_safe_and_cheaper() {
             &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() },
         );
         assert_eq!([1, 100_000, 1].map(|bytes| produce(&mut client, bytes)), [Ok(2), refused, refused]);
-    });
-}
-
-#[test]
-fn a_stopping_broker_stores_a_batch_that_kafkajs_sends_too_late() {
-    simulate(1, |_| {
-        let site = Site::new();
-        let [leader, heir] = start(&site, "cluster.balance.enable=false");
-        let mut client = leader.kafka.client();
-        assert_eq!(produce(&mut client, 1), Ok(0));
-        let stopping = thread::spawn(move || drop(leader));
-        client.expect_close();
-        let _ = client.send(VERSION, &request(1));
-        stopping.join().unwrap();
-        assert_eq!(produce(&mut heir.kafka.client(), 1), Ok(2));
     });
 }
 

@@ -41,12 +41,28 @@ impl Site {
         self.join_with(id, Setup { settings, ..Setup::default() }, options)
     }
 
+    /// Starts a broker that the others take for one of an older release.
+    pub fn join_older(&self, id: i32) -> Member {
+        self.join_on(id, Setup::default(), Options::new, |host| host.set_answers_calls(false))
+    }
+
     pub fn join_with(&self, id: i32, setup: Setup<'_>, options: impl FnOnce(Node) -> Options) -> Member {
+        self.join_on(id, setup, options, |_| {})
+    }
+
+    fn join_on(
+        &self,
+        id: i32,
+        setup: Setup<'_>,
+        options: impl FnOnce(Node) -> Options,
+        prepare: fn(&SimHost),
+    ) -> Member {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let endpoints = vec![Endpoint { listener: "PLAINTEXT".into(), host: "127.0.0.1".into(), port }];
         let (host, storage) = self.runtime.block_on(async {
             let host = self.cluster.host();
+            prepare(&host);
             let storage = host.open(options(Node { id, zone: None, endpoints })).await.unwrap();
             (host, storage)
         });

@@ -1,6 +1,8 @@
 //! Recognises the client libraries that recover from failures in their own ways. A wrong guess never costs a record that the broker has acknowledged.
 
-use ottla_protocol::ApiKey;
+use std::ops::RangeInclusive;
+
+use ottla_protocol::{ApiKey, RequestHeader};
 
 use crate::context::Context;
 
@@ -11,13 +13,50 @@ const RETURNING: [&str; 5] =
 /// The same for the libraries that repeat a refused batch at its new leader, in order and by default.
 const RETRYING: [&str; 5] = ["apache-kafka-java", "confluent-kafka-", "kgo", "librdkafka", "ottla-client"];
 
-/// The version of Produce that KafkaJS 2 sends.
+/// The versions that KafkaJS 2 sends. It sends ApiVersions only on its first connection.
+const KAFKAJS_API_VERSIONS: i16 = 2;
+const KAFKAJS_METADATA: i16 = 6;
 const KAFKAJS_PRODUCE: i16 = 7;
-/// The other versions that KafkaJS 2 sends.
 const KAFKAJS: [(ApiKey, i16); 3] =
     [(ApiKey::FETCH, 11), (ApiKey::FIND_COORDINATOR, 2), (ApiKey::LEAVE_GROUP, 3)];
 
+/// The requests for leaders, in the versions of clients that may see one leader. A client of Kafka 2.0 sends the same ApiVersions and
+/// Metadata as KafkaJS, but older versions of the other requests.
+const FOR_ONE_LEADER: [(ApiKey, RangeInclusive<i16>); 5] = [
+    (ApiKey::METADATA, KAFKAJS_METADATA..=KAFKAJS_METADATA),
+    (ApiKey::PRODUCE, 3..=KAFKAJS_PRODUCE),
+    (ApiKey::FETCH, 4..=11),
+    (ApiKey::LIST_OFFSETS, 0..=3),
+    (ApiKey::DELETE_RECORDS, 0..=1),
+];
+
 impl Context {
+    /// Notes whether a request may come from a client that Metadata shows [one leader](crate::one_leader).
+    pub(crate) fn note_library(&self, header: &RequestHeader) {
+        let (session, version) = (&self.session, header.api_version);
+        if header.api_key == ApiKey::API_VERSIONS {
+            session.greets_unlike_kafkajs.set(version != KAFKAJS_API_VERSIONS);
+        } else if let Some((_, versions)) = FOR_ONE_LEADER.iter().find(|(api, _)| *api == header.api_key) {
+            session.may_see_one_leader.set(
+                versions.contains(&version)
+                    && !session.greets_unlike_kafkajs.get()
+                    && self.broker().capabilities().moves_shards
+                    && !header.client_id.as_deref().is_some_and(is_default_id_of_other_library),
+            );
+        }
+    }
+
+    /// Whether a Metadata request looks like one of KafkaJS, in a cluster.
+    pub(crate) fn needs_one_leader(&self, metadata_version: i16) -> bool {
+        metadata_version == KAFKAJS_METADATA && self.session.may_see_one_leader.get()
+    }
+
+    /// Whether a producer in a cluster looks like KafkaJS. If one batch of a request fails, that client gives the sequences of all
+    /// its batches to other records. A log that has stored its batch would take those records for a repetition.
+    pub(crate) fn reuses_sequences(&self, produce_version: i16) -> bool {
+        produce_version == KAFKAJS_PRODUCE && self.session.may_see_one_leader.get()
+    }
+
     /// Whether the client is known to return to the leader when its preferred replica is gone.
     pub(crate) fn returns_to_leader(&self) -> bool {
         self.is_one_of(&RETURNING)
@@ -26,12 +65,6 @@ impl Context {
     /// Whether the client is known to hide a change of leader from its application.
     pub(crate) fn retries_at_new_leader(&self) -> bool {
         self.is_one_of(&RETRYING)
-    }
-
-    /// Whether a producer looks like KafkaJS. That client confirms a failed batch without repeating it, if the new leader has
-    /// answered another part of the same `send()`.
-    pub(crate) fn may_skip_retries(&self, produce_version: i16) -> bool {
-        produce_version == KAFKAJS_PRODUCE && !self.names_its_library()
     }
 
     fn is_one_of(&self, libraries: &[&str]) -> bool {
@@ -65,6 +98,11 @@ impl Context {
     pub(crate) fn may_be_kafkajs(&self, api: ApiKey, version: i16) -> bool {
         KAFKAJS.contains(&(api, version)) && !self.names_its_library()
     }
+}
+
+/// These libraries may send no ApiVersions either.
+fn is_default_id_of_other_library(client_id: &str) -> bool {
+    client_id == "sarama" || client_id.starts_with("kafka-python-")
 }
 
 fn is_built_on_librdkafka(software: &str) -> bool {

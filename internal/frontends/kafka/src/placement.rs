@@ -14,7 +14,7 @@ use ottla_storage::{ClusterView, Leader, Log, Node, Shard};
 use crate::{
     context::Context,
     followers::Followers,
-    zone::{Reachable, shown_leader},
+    zone::{Reachable, has_shards, shown_leader},
 };
 
 /// The leader and the replicas of a partition.
@@ -30,7 +30,7 @@ pub(crate) struct Leadership {
 pub(crate) struct Placement {
     /// The brokers that have the client's listener, sorted by id. Vanished brokers, and withdrawn ones without shards, are left out.
     pub(crate) brokers: Vec<Reachable>,
-    /// The brokers of the client's zone, which it takes for the leaders of all partitions.
+    /// The brokers that the client takes for the leaders of all partitions: those of its zone, or a single one.
     stand_ins: Vec<i32>,
     pub(crate) followers: Followers,
     view: Arc<ClusterView>,
@@ -42,7 +42,7 @@ impl Context {
         let mut brokers = Vec::from_iter(view.nodes.iter().filter_map(|node| self.reachable(node)));
         // Admin clients ask every listed broker, and fail if one is unreachable.
         let mut hidden = self.broker().ownership().peers().withdrawn_brokers();
-        hidden.retain(|node| view.leaders.iter().all(|leader| leader.node != Some(*node)));
+        hidden.retain(|node| !has_shards(&view, *node));
         hidden.extend(self.broker().ownership().vanished_brokers().borrow().iter().flatten());
         if brokers.iter().any(|broker| !hidden.contains(&broker.node_id)) {
             brokers.retain(|broker| !hidden.contains(&broker.node_id));
@@ -52,6 +52,13 @@ impl Context {
         }
         let followers = Followers::among(self.broker(), &brokers);
         Placement { followers, stand_ins: self.stand_ins(&view, &brokers), brokers, view }
+    }
+
+    /// The same with [one leader](crate::one_leader) for all partitions.
+    pub(crate) fn placement_with_one_leader(&self) -> Placement {
+        let placement = self.placement();
+        let leader = self.one_leader(&placement.view, &placement.brokers, &placement.stand_ins);
+        Placement { stand_ins: Vec::from_iter(leader), ..placement }
     }
 
     /// `None` if the broker lacks the client's listener.

@@ -98,8 +98,10 @@ pub(crate) struct Session {
     pub(crate) finds_leaders: Cell<bool>,
     /// The client of its fetches, and when the broker has last noted all their positions.
     pub(crate) fetcher: Cell<Option<(ottla_engine::unread::Fetcher, std::time::Duration)>>,
-    /// Whether a stopping broker must store the batches that it can no longer answer.
-    pub(crate) stores_late_batches: Cell<bool>,
+    /// Whether its latest ApiVersions request had a version that KafkaJS does not send.
+    pub(crate) greets_unlike_kafkajs: Cell<bool>,
+    /// Whether Metadata may have shown the client [one leader](crate::one_leader) for all partitions.
+    pub(crate) may_see_one_leader: Cell<bool>,
     /// The zone in the latest client id, or else that of the client's network.
     pub(crate) named_zone: RefCell<Option<Rc<str>>>,
     /// The name of the broker's container, if the client can resolve it.
@@ -136,7 +138,8 @@ impl Session {
             has_unverified_login: Cell::new(false),
             seen_departures: Cell::new(None),
             finds_leaders: Cell::new(false),
-            stores_late_batches: Cell::new(false),
+            greets_unlike_kafkajs: Cell::new(false),
+            may_see_one_leader: Cell::new(false),
             fetcher: Cell::new(None),
             named_zone: RefCell::new(None),
             container_name: OnceCell::new(),

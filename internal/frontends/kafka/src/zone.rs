@@ -37,15 +37,21 @@ impl Context {
         self.session.named_zone.borrow().as_ref().is_some_and(|named| !names(named, "none"))
     }
 
-    /// The zone that the client has named, if this broker is in it. The client may then take it for the leader of any partition.
-    pub(crate) fn zone(&self) -> Option<Rc<str>> {
-        let named = self.session.named_zone.borrow().clone()?;
-        names(&named, self.broker().settings().cluster.zone.as_deref()?).then_some(named)
+    /// Whether this broker is in the zone that the client has named.
+    pub(crate) fn is_in_zone(&self) -> bool {
+        self.session.named_zone.borrow().as_ref().is_some_and(|named| {
+            self.broker().settings().cluster.zone.as_deref().is_some_and(|own| names(named, own))
+        })
+    }
+
+    /// Whether the client may take this broker for the leader of any partition.
+    pub(crate) fn is_stand_in(&self) -> bool {
+        self.is_in_zone() || self.session.may_see_one_leader.get()
     }
 
     /// Whether the client may take this broker for the leader of a log that it does not lead.
     pub(crate) fn stands_in(&self, log: &Arc<dyn Log>) -> bool {
-        self.zone().is_some() && !self.broker().ownership().leads(log)
+        self.is_stand_in() && !self.broker().ownership().leads(log)
     }
 
     /// Refuses a request that only the true leader can serve, if Metadata would send the client here again and again.
@@ -78,19 +84,27 @@ impl Context {
         let zone = zones.filter(|zone| names(named, zone)).max_by_key(|zone| zone.len());
         let near =
             brokers.iter().filter(|it| zone.is_some() && it.rack.as_deref() == zone).map(|it| it.node_id);
-        // A broker without shards is starting, is stopping, or cannot reach the bucket.
-        near.filter(|node| view.leaders.iter().any(|leader| leader.node == Some(*node))).collect()
+        near.filter(|node| has_shards(view, *node)).collect()
     }
+}
+
+/// A broker without shards is starting, is stopping, or cannot reach the bucket. So it is no stand-in.
+pub(crate) fn has_shards(view: &ClusterView, node: i32) -> bool {
+    view.leaders.iter().any(|leader| leader.node == Some(node))
 }
 
 /// The broker that a client with these stand-ins takes for the leader of a shard. All brokers choose the same one, and a
 /// stand-in that comes or goes moves no shard between the others.
 pub(crate) fn shown_leader(stand_ins: &[i32], shard: Shard, leader: i32) -> i32 {
-    let rank = |node: &i32| {
-        let mix = |bits: u64| (bits ^ bits >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        (*node == leader, mix(mix(mix(u64::from(node.cast_unsigned()) << 16 | shard.index() as u64))))
-    };
-    stand_ins.iter().copied().max_by_key(rank).unwrap_or(leader)
+    let preference =
+        |node: &i32| (*node == leader, rank(u64::from(node.cast_unsigned()) << 16 | shard.index() as u64));
+    stand_ins.iter().copied().max_by_key(preference).unwrap_or(leader)
+}
+
+/// A hash that is the same in all brokers and releases.
+pub(crate) fn rank(bits: u64) -> u64 {
+    let mix = |bits: u64| (bits ^ bits >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    mix(mix(mix(bits)))
 }
 
 /// The zone in a client id such as `shop,zone=eu-west-1a`. The last one counts.

@@ -277,6 +277,11 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// Whether a broker is a member, and its release knows calls. Version 0.2.0 does not.
     fn answers_calls(&self, node: i32) -> bool;
 
+    /// Whether a broker is a member, and its release can stand in for all leaders for a client without a zone. Release 0.6 cannot.
+    fn stands_in_without_zone(&self, _node: i32) -> bool {
+        false
+    }
+
     /// Whether this broker is a member, and all members are newer than release 0.3.
     fn are_all_upgraded(&self) -> bool {
         true

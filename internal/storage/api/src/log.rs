@@ -632,8 +632,10 @@ pub enum Relaying {
     Never,
     /// While the producer's metadata may be older than the last change of leader.
     AfterMove,
-    /// The producer keeps to its zone.
+    /// The producer may take this broker for the leader of all partitions.
     Always,
+    /// The same, and the broker itself repeats a batch whose outcome is unknown. The batch must have a sequence.
+    UntilStored,
 }
 
 /// The interface through which a thread appends. Appends through one appender keep their order, except that a batch without a

@@ -163,6 +163,10 @@ impl Cluster for Parts {
         self.member.peers.are_all_upgraded()
     }
 
+    fn stands_in_without_zone(&self, node: i32) -> bool {
+        self.member.peers.is_member_with(node, |row| row.stands_in_without_zone)
+    }
+
     fn answers_calls(&self, node: i32) -> bool {
         self.member.peers.answers_calls(node)
     }

@@ -154,6 +154,8 @@ pub struct BrokerRow {
     pub answers_calls: bool,
     /// Whether its release knows version 3 of the tables.
     pub is_upgraded: bool,
+    /// Whether its release can stand in for all leaders for a client without a zone.
+    pub stands_in_without_zone: bool,
     /// The shards that it offers to own together.
     pub together: ShardSet,
 }

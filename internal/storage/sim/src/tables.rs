@@ -159,6 +159,7 @@ impl Tables {
                 together: ShardSet::EMPTY,
                 answers_calls,
                 is_upgraded: answers_calls,
+                stands_in_without_zone: answers_calls,
             },
         );
         self.incarnations.insert(incarnation, IncarnationRow::default());

@@ -42,8 +42,6 @@ use crate::{
 const CLIENT_ID_SHOWN: usize = 100;
 /// How long the remaining responses may take after the connection has stopped reading.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
-/// How long a client may take to notice that the broker has closed its side.
-const LATE_REQUESTS: Duration = Duration::from_secs(1);
 
 /// The kind of [`Fault`] of a request to a broker that has lost its database.
 const OUT_OF_TOUCH: &str = "no database";
@@ -160,12 +158,7 @@ async fn exchange(
                 biased;
                 ended = &mut reading => ended,
                 ended = &mut writing => return ended,
-                () = stopping => {
-                    if context.session.stores_late_batches.get() {
-                        return Box::pin(store_late_batches(&queue, reading, writing)).await;
-                    }
-                    Ok(())
-                }
+                () = stopping => Ok(()),
             }
         };
         queue.close();
@@ -186,26 +179,6 @@ async fn exchange(
     // franz-go takes an orderly close of a new connection for missing SASL, and fails its records. It retries after a reset.
     answers.into_stream().reset()?;
     Err(refusal)
-}
-
-/// Writes the last responses and closes that direction. Then starts the requests that the client sends until it notices.
-/// [KafkaJS](Context::may_skip_retries) may confirm their records without repeating them.
-async fn store_late_batches(
-    queue: &Queue,
-    reading: impl Future<Output = Result<(), Ended>>,
-    writing: impl Future<Output = Result<(), Ended>>,
-) -> Result<(), Ended> {
-    queue.close();
-    let _ = timeout(LAST_ANSWERS, writing).await;
-    let discarding = poll_fn(|_| {
-        while queue.try_pop().is_some() {}
-        Poll::Pending
-    });
-    tokio::select! {
-        biased;
-        ended = timeout(LATE_REQUESTS, reading) => ended.unwrap_or(Ok(())),
-        never = discarding => never,
-    }
 }
 
 /// Why a connection ended.
@@ -255,6 +228,7 @@ fn admit(context: &Context, header: &RequestHeader) -> Result<(), Ended> {
         let api = header.api_key.name().unwrap_or("an unknown API");
         return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));
     }
+    context.note_library(header);
     context.note_zone(header.client_id.as_deref());
     metrics::request(&context.session.connection, header);
     context.broker().metrics().note_activity();

@@ -70,7 +70,7 @@ async fn answer(
 /// `None` if the client must look for the leader again.
 async fn producers(context: &Context, log: &Arc<dyn Log>) -> Option<Vec<ProducerState>> {
     let ownership = context.broker().ownership();
-    if !ownership.leads(log) && context.zone().is_none() {
+    if !ownership.leads(log) && !context.is_stand_in() {
         return None;
     }
     let (known, open) = ownership.producers(log).await.ok()?;

@@ -1,7 +1,7 @@
 //! Decides which broker serves a reader: the leader of the log, or a follower in the reader's zone.
 //!
 //! A client reaches a follower in two ways. The leader names it as the preferred replica for the client's rack (KIP-392),
-//! or Metadata names it as the leader for a client that has told its zone.
+//! or Metadata names it as the leader for a client that has told its zone, or [for KafkaJS](crate::one_leader).
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{Following, Log, Shard};
 use tokio::time::{Instant, timeout_at};
 
-use crate::context::Context;
+use crate::{context::Context, zone::has_shards};
 
 /// How long a request waits for leaders. A dead one must not hold up the other partitions for long.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ impl FollowedLogs {
         context: &Context,
         partitions: impl Iterator<Item = (&'a str, i32)>,
     ) -> Self {
-        if context.zone().is_none() {
+        if !context.is_stand_in() {
             return Self::default();
         }
         let topics = context.broker().topics();
@@ -117,13 +117,7 @@ impl Role {
     pub(super) fn shown_error(&self, context: &Context, error: ErrorCode) -> ErrorCode {
         let has_withdrawn = error == ErrorCode::KAFKA_STORAGE_ERROR
             && matches!(self, Self::Follower(_))
-            && context
-                .broker()
-                .ownership()
-                .view()
-                .leaders
-                .iter()
-                .all(|it| it.node != Some(context.identity.node_id));
+            && !has_shards(&context.broker().ownership().view(), context.identity.node_id);
         if has_withdrawn { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { error }
     }
 
@@ -131,14 +125,14 @@ impl Role {
     /// and KafkaJS would stay with the follower.
     pub(super) fn way_back(&self, context: &Context, log: &Arc<dyn Log>, error: ErrorCode) -> Option<i32> {
         let has_failed = matches!(error, ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::CORRUPT_MESSAGE);
-        let goes_back = has_failed && matches!(self, Self::Follower(_)) && context.zone().is_none();
+        let goes_back = has_failed && matches!(self, Self::Follower(_)) && !context.is_stand_in();
         goes_back.then(|| context.broker().ownership().view().leader(Shard::of_log(log.id())).node)?
     }
 }
 
-/// Whether this broker is in the zone of a client that fetches with this rack.
+/// Whether this broker stands in for the leaders, or is in the zone of a client that fetches with this rack.
 pub(super) fn is_near(context: &Context, rack: &str) -> bool {
-    context.zone().is_some()
+    context.is_stand_in()
         || (!rack.is_empty() && context.broker().settings().cluster.zone.as_deref() == Some(rack))
 }
 

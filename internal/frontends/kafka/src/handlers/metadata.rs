@@ -110,7 +110,11 @@ async fn answer(
         found_topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES,
     )
     .await;
-    let placement = context.placement();
+    let placement = if context.needs_one_leader(call.version) {
+        context.placement_with_one_leader()
+    } else {
+        context.placement()
+    };
     let topics = found_topics.into_iter().map(|found| match found {
         Ok(topic) => describe(&context, &placement, &topic, operations),
         Err(refusal) => *refusal,

@@ -25,7 +25,7 @@ pub(crate) fn handle(
     call: Call,
     request: &OffsetForLeaderEpochRequest,
 ) -> Result<Reply, RequestError> {
-    if context.zone().is_none() {
+    if !context.is_stand_in() {
         let response = answer(context, &FollowedLogs::default(), request);
         return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
     }

@@ -26,7 +26,7 @@ use crate::{
     cache::Cache,
     conditions::{Outage, broker_subject},
     incarnation::Incarnation,
-    meta::{Lost, Parcel, Roster},
+    meta::{BrokerRow, Lost, Parcel, Roster},
     objects::IncarnationId,
 };
 
@@ -130,11 +130,14 @@ impl Peers {
 
     /// See [`Cluster::answers_calls`](ottla_storage::Cluster::answers_calls).
     pub(crate) fn answers_calls(&self, node: i32) -> bool {
-        let state = self.state.lock();
-        let answers = |it: &Arc<Incarnation>| {
-            it.roster.borrow().brokers.iter().any(|row| row.node.id == node && row.answers_calls)
-        };
-        state.incarnation.as_ref().is_some_and(answers)
+        self.is_member_with(node, |row| row.answers_calls)
+    }
+
+    /// Whether a broker is a member, and its release has an ability.
+    pub(crate) fn is_member_with(&self, node: i32, ability: fn(&BrokerRow) -> bool) -> bool {
+        self.state.lock().incarnation.as_ref().is_some_and(|it| {
+            it.roster.borrow().brokers.iter().any(|row| row.node.id == node && ability(row))
+        })
     }
 
     /// See [`Cluster::are_all_upgraded`](ottla_storage::Cluster::are_all_upgraded).

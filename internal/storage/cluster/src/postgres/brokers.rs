@@ -20,7 +20,7 @@ use crate::{
     objects::IncarnationId,
 };
 
-/// The rows in `counter` tell the others which versions of the tables this incarnation knows, that it answers calls, and whether it knows repeats.
+/// The rows in `counter` tell the others which versions of the tables this incarnation knows, and its other abilities.
 macro_rules! join_statement {
     ($further_inserts:literal) => {
         concat!(
@@ -28,7 +28,7 @@ macro_rules! join_statement {
                  INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
                  ON CONFLICT (node) DO NOTHING RETURNING life, node),
              marked AS (
-                 INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'format 3:', 'calls:', 'lends:'] || $10::text[]) ability
+                 INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'format 3:', 'calls:', 'lends:', 'stands in:'] || $10::text[]) ability
                  ON CONFLICT (name) DO UPDATE SET value = excluded.value),
              listed AS (
                  INSERT INTO peer SELECT node, life, $8, $9 FROM added
@@ -104,6 +104,7 @@ pub(super) async fn roster(session: &Session) -> Result<Roster, Lost> {
                 NOT pg_try_advisory_xact_lock(life # current_setting('ottla.locks')::int),
                 life IN (SELECT value FROM counter WHERE name LIKE 'calls:%') AS answers_calls,
                 life IN (SELECT value FROM counter WHERE name LIKE 'format 3:%') AS is_upgraded,
+                life IN (SELECT value FROM counter WHERE name LIKE 'stands in:%') AS stands_in,
                 (SELECT value FROM counter WHERE name = 'plan') AS plan_version,
                 CASE WHEN place = 1 THEN (
                     SELECT fact.value FROM fact JOIN counter USING (name) WHERE name = 'plan' AND counter.value <> $1) END AS plan,
@@ -235,6 +236,7 @@ fn broker(row: &Row) -> BrokerRow {
             .map_or(ShardSet::EMPTY, ShardSet),
         answers_calls: row.get("answers_calls"),
         is_upgraded: row.get("is_upgraded"),
+        stands_in_without_zone: row.get("stands_in"),
     }
 }
 

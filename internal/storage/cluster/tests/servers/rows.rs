@@ -96,6 +96,7 @@ async fn the_roster_shows_brokers_shards_and_versions() {
         is_connected: true,
         answers_calls: true,
         is_upgraded: true,
+        stands_in_without_zone: true,
         together: ShardSet::EMPTY,
     };
     assert_eq!(roster.brokers[1..], [row]);

@@ -78,6 +78,31 @@ async fn relaying_ends_when_all_clients_have_new_metadata() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_relay_repeats_only_the_batches_that_must_be_stored_after_an_unknown_outcome() {
+    for is_frozen in [false, true] {
+        let (cluster, topic) = cluster(8).await;
+        let relay = Broker::start(&cluster, &topic, Options { balances: false, ..options(1) }).await;
+        let owner = Broker::start(&cluster, &topic, options(2)).await;
+        sleep(seconds(10)).await;
+        let log = owner.own_log();
+        let insist = |number: usize| {
+            let batch = build(builder(ProducerInstance::new(7, 0), number as i32), number, 8, 1);
+            send(&relay, log, batch, Relaying::UntilStored)
+        };
+        insist(0).await.unwrap();
+        owner.host.set_frozen(true);
+        let tickets = [insist(1), send(&relay, log, batch(9, 8), Relaying::Always), insist(2)];
+        sleep(millis(100)).await;
+        if !is_frozen {
+            owner.host.kill();
+        }
+        let offsets = join_all(tickets).await.into_iter().map(|result| result.map(|it| it.base_offset.0));
+        assert_eq!(Vec::from_iter(offsets), [Ok(1), Err(AppendError::Moved), Ok(2)]);
+        assert_eq!(relay.numbers(log).await, [0, 1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shard_without_an_owner_delays_its_producers_only_once() {
     let (cluster, topic) = cluster(8).await;
     let leaving = Broker::start(&cluster, &topic, options(1)).await;

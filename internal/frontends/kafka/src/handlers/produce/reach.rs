@@ -21,11 +21,15 @@ pub(super) fn of_batch(
     if !context.broker().capabilities().moves_shards {
         return Reach::Led;
     }
-    let (session, may_skip_retries) = (&context.session, context.may_skip_retries(call.version));
+    let session = &context.session;
     let is_idempotent = BatchHeader::parse(batch).is_ok_and(|header| header.has_producer_id());
-    // An idempotent KafkaJS would use the sequences of an unanswered batch again, for other records.
-    session.stores_late_batches.set(may_skip_retries && !is_idempotent);
-    if context.has_zone() && !may_skip_retries {
+    if context.reuses_sequences(call.version) {
+        return Reach::AcrossMoves(if is_idempotent { Relaying::UntilStored } else { Relaying::Always });
+    }
+    if session.may_see_one_leader.get() && !context.is_in_zone() {
+        return Reach::AcrossMoves(Relaying::Always);
+    }
+    if context.has_zone() {
         return in_zone(context, topic, partition);
     }
     // One retry costs such a producer less than minutes of relaying. The choice lasts, or a small batch would overtake a refused one.
@@ -33,11 +37,7 @@ pub(super) fn of_batch(
     {
         session.finds_leaders.set(true);
     }
-    Reach::AcrossMoves(match context.zone() {
-        Some(_) => Relaying::Always,
-        None if session.finds_leaders.get() => Relaying::Never,
-        None => Relaying::AfterMove,
-    })
+    Reach::AcrossMoves(if session.finds_leaders.get() { Relaying::Never } else { Relaying::AfterMove })
 }
 
 /// Relays only for a client of this broker's zone.
@@ -45,5 +45,5 @@ pub(super) fn of_batch(
 /// A client whose zone has just lost its brokers comes to the leader, but must not overtake its relayed batches either.
 pub(super) fn in_zone(context: &Context, topic: &Topic, partition: i32) -> Reach {
     let leads = || topic.partition(partition).is_some_and(|log| context.broker().ownership().leads(log));
-    if context.zone().is_some() || (context.has_zone() && leads()) { Reach::Anywhere } else { Reach::Led }
+    if context.is_in_zone() || (context.has_zone() && leads()) { Reach::Anywhere } else { Reach::Led }
 }

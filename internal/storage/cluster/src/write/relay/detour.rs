@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A batch is repeated only after [`AppendError::NotLeader`], which means that it is not stored, and only if all later ones
-//!   got that answer too.
+//!   got that answer too. [`Relaying::UntilStored`] is the exception: the batch's sequence prevents duplicates and keeps the order.
 //! - Several batches are relayed at once only to an owner that has loaded the shard. Otherwise it could refuse the first batch,
 //!   and take the second.
 
@@ -30,6 +30,8 @@ const OLD_METADATA_MAX: Duration = Duration::from_secs(11 * 60);
 const STALL_MAX: Duration = Duration::from_secs(5);
 /// How long one batch waits, even if its shard moves again and again.
 const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The same for [`Relaying::UntilStored`]. It outlasts the takeover from a frozen owner, but not a client's usual time-out of 30 s.
+const LONG_WAIT_MAX: Duration = Duration::from_secs(25);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The next step for a batch.
@@ -74,16 +76,20 @@ impl Writer {
     }
 
     fn route(&self, moved: &mut ShardMove, log: &Opened, batch: &Produced, relaying: Relaying) -> Route {
-        let may_relay = match relaying {
-            Relaying::Never => false,
-            Relaying::AfterMove => moved.moved_at.is_some_and(|at| at.elapsed() < OLD_METADATA_MAX),
-            Relaying::Always => true,
+        let has_moved = || moved.moved_at.is_some_and(|at| at.elapsed() < OLD_METADATA_MAX);
+        let (may_relay, may_overtake) = match relaying {
+            Relaying::Never => (false, false),
+            Relaying::AfterMove => (has_moved(), has_moved()),
+            Relaying::Always => (true, true),
+            // Its producer should see no refusal.
+            Relaying::UntilStored => (true, has_moved()),
         };
         let (shard, state) = (Shard::of_log(log.id), self.state.read());
         if state.shards.served().contains(shard) || log.is_deleted() {
             moved.stalled_since = None;
-            let must_upload = relaying == Relaying::Always && batch.bytes.len() > SMALL_BYTES_MAX;
-            return Route::Append(Terms { may_overtake: may_relay, must_upload, ..Terms::default() });
+            let must_upload = matches!(relaying, Relaying::Always | Relaying::UntilStored)
+                && batch.bytes.len() > SMALL_BYTES_MAX;
+            return Route::Append(Terms { may_overtake, must_upload, ..Terms::default() });
         }
         let has_withdrawn = state.shards.served().is_empty() && self.bucket.is_failing();
         let Some(incarnation) = state.shards.incarnation().cloned().filter(|_| !has_withdrawn) else {
@@ -184,7 +190,7 @@ impl Detour {
                 let ticket = self.batches.pop_front()?.ticket;
                 self.writer.tasks.spawn(async { drop(ticket.send(answer.await)) });
             }
-            Route::Refuse if is_first => self.answer(Err(AppendError::NotLeader)),
+            Route::Refuse if is_first => self.answer(0, Err(AppendError::NotLeader)),
             _ => return None,
         }
         Some(())
@@ -192,20 +198,26 @@ impl Detour {
 
     /// Handles the owner's answer for the first batch.
     async fn settle(&mut self, first: Result<Appended, AppendError>) {
-        if first != Err(AppendError::NotLeader) {
-            self.answer(first);
+        let is_refused = |result: &Result<Appended, AppendError>| *result == Err(AppendError::NotLeader);
+        if !is_refused(&first) && !self.batches.front().is_some_and(|kept| insists(kept, &first)) {
+            self.answer(0, first);
             let mut moved = self.writer.moves.of(self.shard);
             (moved.loaded_epoch, moved.stalled_since) = (self.epoch, None);
             return;
         }
         self.writer.moves.of(self.shard).loaded_epoch = None;
-        let mut refused = 1;
+        let mut results = vec![first];
         while let Some(result) = self.relayed.next().await {
-            if result == first {
-                refused += 1;
+            results.push(result);
+        }
+        let refused_last = results.iter().rev().take_while(|result| is_refused(result)).count();
+        results.truncate(results.len() - refused_last);
+        let mut repeated = 0;
+        for result in results {
+            if insists(&self.batches[repeated], &result) {
+                repeated += 1;
             } else {
-                (0..std::mem::take(&mut refused)).for_each(|_| self.answer(first.clone()));
-                self.answer(result);
+                self.answer(repeated, result);
             }
         }
         self.pause().await;
@@ -213,22 +225,29 @@ impl Detour {
 
     /// Waits before the next attempt, or refuses all batches if the time is up.
     async fn pause(&mut self) {
-        let Some(arrived_at) = self.batches.front().map(|kept| kept.arrived_at) else { return };
+        let Some(first) = self.batches.front() else { return };
+        let wait_max = if first.relaying == Relaying::UntilStored { LONG_WAIT_MAX } else { WAIT_MAX };
         let stalled_since = *self.writer.moves.of(self.shard).stalled_since.get_or_insert_with(Instant::now);
-        if stalled_since.elapsed() < STALL_MAX && arrived_at.elapsed() < WAIT_MAX {
+        if stalled_since.elapsed() < STALL_MAX && first.arrived_at.elapsed() < wait_max {
             sleep(RETRY_PAUSE).await;
         } else {
-            (0..self.batches.len()).for_each(|_| self.answer(Err(AppendError::NotLeader)));
+            (0..self.batches.len()).for_each(|_| self.answer(0, Err(AppendError::NotLeader)));
         }
     }
 
-    /// Answers the producer of the first batch.
-    fn answer(&mut self, result: Result<Appended, AppendError>) {
-        let Some(KeptBatch { log, batch, ticket, .. }) = self.batches.pop_front() else { return };
+    /// Answers the producer of the batch at this index.
+    fn answer(&mut self, at: usize, result: Result<Appended, AppendError>) {
+        let Some(KeptBatch { log, batch, ticket, .. }) = self.batches.remove(at) else { return };
         if let Err(error) = &result {
             self.writer.state.note_refusal(log.id, &batch.header, Some(error));
         }
         // The connection may be gone.
         let _ = ticket.send(result);
     }
+}
+
+/// Whether a batch is repeated after this answer, whatever the answers for the later ones are.
+fn insists(kept: &KeptBatch, result: &Result<Appended, AppendError>) -> bool {
+    kept.relaying == Relaying::UntilStored
+        && matches!(result, Err(AppendError::NotLeader | AppendError::Moved))
 }

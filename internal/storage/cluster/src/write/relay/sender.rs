@@ -121,12 +121,9 @@ async fn keep_sending(writer: &Writer, incarnation: &Incarnation, used: &Arc<Use
 fn next_upload(writer: &Writer, running: usize) -> Option<Instant> {
     let state = writer.state.read();
     let stage = state.pending.stage(running).filter(|_| running < UPLOADS_MAX)?;
-    Some(upload_time(
-        writer,
-        stage.times?,
-        stage.is_full(writer.limits.upload),
-        running == 0 && stage.has_full_window,
-    ))
+    // An upload into the database has no price.
+    let may_go_early = running == 0 && (stage.has_full_window || writer.bucket.is_database());
+    Some(upload_time(writer, stage.times?, stage.is_full(writer.limits.upload), may_go_early))
 }
 
 async fn upload(writer: &Writer, object: StagedObject, batches: Rope) -> Option<Arc<StagedObject>> {
