@@ -24,7 +24,7 @@ use crate::{
     conditions::Monitor,
     delivery::ScheduleError,
     followed_reads::{self, LOSSES_CALL, READS_CALL},
-    ownership::{AWAITS_GROUPS, CATCH_UP},
+    ownership::{AWAITS_GROUPS, CATCH_UP, PROTECTS_LETTERS},
     queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL},
     reader_holds::HOLD_CALL,
 };
@@ -244,7 +244,7 @@ impl Operator {
                 } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
                     followed_reads::count_losses_for_peer(&operator.env, starts).await;
                     let _ = answer.send(Bytes::new());
-                } else if body == AWAITS_GROUPS {
+                } else if body == AWAITS_GROUPS || body == PROTECTS_LETTERS {
                     let _ = answer.send(Bytes::new());
                 } else if body != CATCH_UP {
                     let _ = answer.send(operator.answer_passed_call(&body).await);
