@@ -14,6 +14,7 @@ use ottla_testing_internal::{Signal, eventually};
 
 use super::deployment::Deployment;
 use crate::serve::{
+    data_of_3b8623a,
     data_of_3d8350f::{MQTT, SETTINGS, check_whole, restart_producer, unpack},
     data_of_4f40bbb,
     data_of_445ca8d::{check_deliveries, check_restored, check_stored},
@@ -76,12 +77,16 @@ fn check_with_deliveries(
 ) -> Deployment {
     let mut deployment = restore(archive, [SETTINGS, MQTT, arguments].concat().leak());
     check_before_and_after_a_restart(&mut deployment, check_stored);
+    check_deliveries(deployment.brokers[0].address, mqtt_address(&deployment));
+    deployment
+}
+
+fn mqtt_address(deployment: &Deployment) -> SocketAddr {
     let output = deployment.brokers[0].output();
     let line = output.lines().find_map(|line| line.trim().strip_prefix("mqtt ")).unwrap();
     let mqtt: SocketAddr = line.trim().parse().unwrap();
     assert!(eventually(|| TcpStream::connect(mqtt).is_ok()), "the broker serves MQTT");
-    check_deliveries(deployment.brokers[0].address, mqtt);
-    deployment
+    mqtt
 }
 
 fn check_4f40bbb(archive: &str, arguments: &[&'static str], check: fn(SocketAddr)) {
@@ -89,10 +94,11 @@ fn check_4f40bbb(archive: &str, arguments: &[&'static str], check: fn(SocketAddr
     data_of_4f40bbb::check_pages(deployment.brokers[0].address);
 }
 
-fn check_847560c(archive: &str, arguments: &[&'static str], check: fn(SocketAddr)) {
+fn check_847560c(archive: &str, arguments: &[&'static str], check: fn(SocketAddr)) -> Deployment {
     let deployment = check_with_deliveries(archive, arguments, check);
     data_of_4f40bbb::check_pages(deployment.brokers[0].address);
     data_of_847560c::check_resumed_queue(deployment.brokers[0].address);
+    deployment
 }
 
 #[test]
@@ -147,4 +153,22 @@ fn a_database_of_847560c_with_its_bucket_opens_completely() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_database_of_847560c_without_a_bucket_opens_completely() {
     check_847560c("847560c-without-bucket.tar.gz", &[], data_of_847560c::check_restored);
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_3b8623a_with_its_bucket_opens_completely() {
+    let deployment = check_847560c(
+        "3b8623a-cluster.tar.gz",
+        &["--set=cluster.bucket.takeover=0bcd957dadc48f5f-70"],
+        data_of_3b8623a::check_stored,
+    );
+    data_of_3b8623a::check_will(mqtt_address(&deployment));
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_3b8623a_without_a_bucket_opens_completely() {
+    let deployment = check_847560c("3b8623a-without-bucket.tar.gz", &[], data_of_3b8623a::check_restored);
+    data_of_3b8623a::check_will(mqtt_address(&deployment));
 }

@@ -4,6 +4,7 @@ mod conditions;
 mod exporters;
 mod overview;
 mod precautions;
+mod released;
 
 use std::{env, fs, os::unix::fs::FileExt, path::Path, process::Command};
 

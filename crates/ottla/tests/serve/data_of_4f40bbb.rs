@@ -36,7 +36,7 @@ pub fn check_restored(broker: SocketAddr, more_topics: &[&str]) {
 }
 
 fn check_additions(broker: SocketAddr) {
-    assert_eq!(ask(broker, "acl list")[1], "User:bob allow read topic orders no 127.0.0.0/8");
+    assert_eq!(ask(broker, "acl list -u bob"), ["User:bob allow read topic orders no 127.0.0.0/8"]);
     assert_eq!(ask(broker, "config get -t orders")[0], "deletion.protection.enable true topic");
     for (queue, expected) in [("workers", [2, 3, 1, 1]), ("paged", [1500, 1500, 1500, 0])] {
         let text = run(&format!("queue describe {queue} -b {broker} --timeout 60s -o json")).concat();

@@ -22,12 +22,21 @@ const MORE_TOPICS: &[&str] = &["dlq.emails", "emails", "timed"];
 
 /// Checks the contents that reading does not change.
 pub fn check_stored(broker: SocketAddr) {
-    data_of_4f40bbb::check_stored(broker, MORE_TOPICS);
-    check_paused_queue(broker);
+    check_stored_beside(broker, &[]);
 }
 
 pub fn check_restored(broker: SocketAddr) {
-    data_of_4f40bbb::check_restored(broker, MORE_TOPICS);
+    check_restored_beside(broker, &[]);
+}
+
+/// The same as [`check_stored`], but it ignores `more_topics`.
+pub fn check_stored_beside(broker: SocketAddr, more_topics: &[&str]) {
+    data_of_4f40bbb::check_stored(broker, &[MORE_TOPICS, more_topics].concat());
+    check_paused_queue(broker);
+}
+
+pub fn check_restored_beside(broker: SocketAddr, more_topics: &[&str]) {
+    data_of_4f40bbb::check_restored(broker, &[MORE_TOPICS, more_topics].concat());
     check_paused_queue(broker);
 }
 
@@ -52,16 +61,16 @@ pub fn check_resumed_queue(broker: SocketAddr) {
     assert_eq!(ask(broker, "consume emails --share emails -n 3 --idle 60s"), jobs);
 }
 
-fn check_searches_by_time(broker: SocketAddr) {
+pub fn check_searches_by_time(broker: SocketAddr) {
     for offset in [25, 10, 9] {
         let from = FIRST_TIME + offset;
         assert_eq!(read(broker, &format!("timed --from @{from} --until end")), named("timed", offset..30));
     }
 }
 
-fn check_undelete(dir: &Path, broker: SocketAddr) {
+pub fn check_undelete(dir: &Path, broker: SocketAddr) {
     let listed = ask(broker, &format!("storage undelete {}", bucket(dir)));
-    assert!(listed[0].starts_with("deleted "), "{listed:?}");
+    assert!(listed.iter().any(|it| it.starts_with("deleted ")), "{listed:?}");
     ask(broker, &format!("storage undelete {} deleted", bucket(dir)));
     assert_eq!(read(broker, "deleted --until end"), named("deleted", [0]));
     assert_eq!(ask(broker, "config get -t deleted")[1], "retention.ms -1 topic");

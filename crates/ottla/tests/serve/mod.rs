@@ -5,6 +5,7 @@ mod backup;
 mod configuration;
 mod continuous_backup;
 mod copies;
+pub(crate) mod data_of_3b8623a;
 pub(crate) mod data_of_3d8350f;
 pub(crate) mod data_of_445ca8d;
 pub(crate) mod data_of_4f40bbb;

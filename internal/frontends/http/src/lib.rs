@@ -50,6 +50,8 @@ mod peer;
 mod peer_service;
 mod record_view;
 mod registry;
+#[cfg(test)]
+mod released;
 mod reply;
 mod request;
 mod searches;

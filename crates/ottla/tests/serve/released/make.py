@@ -3,9 +3,9 @@
 
     make.py COMMIT OTTLA MINIO POSTGRES_BIN
 
-COMMIT is 3d8350f, 445ca8d, 4f40bbb or 847560c, OTTLA its binary, and POSTGRES_BIN the directory of initdb. The script
-also needs curl and faketime. It starts its own servers on loopback. The archives stand for data that users have, so do
-not replace them with those of a later commit.
+COMMIT is 3d8350f, 445ca8d, 4f40bbb, 847560c or 3b8623a, OTTLA its binary, and POSTGRES_BIN the directory of initdb.
+The script also needs curl and faketime. It starts its own servers on loopback. The archives stand for data that
+users have, so do not replace them with those of a later commit.
 """
 import contextlib
 import gzip
@@ -28,12 +28,12 @@ OTTLA, MINIO, POSTGRES_BIN = (Path(word).resolve() for word in sys.argv[2:])
 SINCE_0_3 = COMMIT != "3d8350f"
 SINCE_0_4 = SINCE_0_3 and COMMIT != "445ca8d"
 SINCE_0_5 = SINCE_0_4 and COMMIT != "4f40bbb"
+SINCE_0_6 = SINCE_0_5 and COMMIT != "847560c"
 HOUR = 3_600_000
 CENTURY = 100 * 365 * 24 * HOUR
 FIRST_TIME = 1_700_000_000_000
 KEY, SECRET = "key-for-tests", "secret-for-tests"
 SETTINGS = [
-    "http.listen=off",
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users=User:ANONYMOUS",
     "log.cleaner.backoff.ms=100",
@@ -134,7 +134,8 @@ class Broker:
         self.connection = connect(port)
 
     def ask(self, command, lines=""):
-        return run(OTTLA, *command.split(), "-b", f"127.0.0.1:{self.port}", input=lines, text=True, env=clock_variables)
+        words = [OTTLA, *command.split(), "-b", f"127.0.0.1:{self.port}"]
+        return run(*words, input=lines, text=True, errors="replace", env=clock_variables)
 
     def call(self, key, version, body, error_at=-2):
         """Repeats a request until it succeeds, and returns the body of the response."""
@@ -180,6 +181,8 @@ class Broker:
 @contextlib.contextmanager
 def serve(flags, variables=None):
     port, settings = free_port(), [f"--set={setting}" for setting in SETTINGS]
+    if not any("http.listen" in it for it in flags):
+        settings.append("--set=http.listen=off")
     words = [OTTLA, "serve", f"--listen=127.0.0.1:{port}", *settings, *flags]
     with server(port, *words, env=clock_variables | (variables or {})) as process:
         broker = Broker(port, process)
@@ -344,6 +347,35 @@ def add_paused_queue(broker: Broker) -> None:
     broker.produce("emails", 0, [4], named("email"))
 
 
+def commit(broker: Broker, group: str, topic: str, offset: int, epoch: int = -1) -> None:
+    """Commits an offset of partition 0. With an epoch, the member `one` commits it."""
+    member = compact(group) + struct.pack(">i", epoch) + compact("one" if epoch >= 0 else "") + b"\0"
+    partition = struct.pack(">iqi", 0, offset, -1) + compact("") + b"\0"
+    broker.call(8, 9, b"\0" + member + array(compact(topic) + array(partition) + b"\0") + b"\0", error_at=-5)
+
+
+def begin_to_read(broker: Broker, topic: str, group: str) -> None:
+    """Creates a topic of four records. The group gets a member, which commits the first one."""
+    broker.ask(f"topic create {topic}")
+    broker.produce(topic, 0, range(4), named(topic))
+    subscription = struct.pack(">i", HOUR) + array(compact(topic))
+    joined = broker.call_as_member(68, group, 0, b"\0\0" + subscription + b"\0\0" + array())
+    # The epoch follows the member id, which may be null.
+    (epoch,) = struct.unpack_from(">i", joined, 8 + max(joined[8], 1))
+    commit(broker, group, topic, 1, epoch)
+
+
+def use_features_of_0_6(broker: Broker) -> None:
+    begin_to_read(broker, "visits", "tracker")
+    broker.ask("topic delete visits --yes")
+    # A cluster notes only the time of the second commit.
+    for _ in range(2):
+        commit(broker, "idle", "orders", 9)
+    broker.ask("topic create kept --set retention.ms=-1 --set retention.wait.for.groups=idle")
+    broker.ask("user add carol", "password-of-carol\n")
+    broker.ask("acl add -u carol -t mqtt --operation write --host 127.0.0.1")
+
+
 def backdate_letter(forwards, lanes):
     """A dead letter is due when it is written. This statement lets the tests pass on a machine with an earlier clock."""
     # The pages of queues are in the same table, with their numbers in `due`.
@@ -373,6 +405,8 @@ def finish(broker):
         use_features_of_0_4(broker)
     if SINCE_0_5:
         add_paused_queue(broker)
+    if SINCE_0_6:
+        use_features_of_0_6(broker)
     broker.transact("open", 18, 30)
     broker.produce("payments", 0, [20], named("plain"))
 
@@ -413,7 +447,20 @@ def begin_mqtt(broker, port):
         wait_until(lambda: has_saved("matches:") and has_saved("retained:"))
 
 
-def finish_mqtt(port):
+def leave_will(broker: Broker, port: int) -> socket.socket:
+    """Connects carol with a retained will, which only her ACL for this host permits. Keep the result until the broker ends."""
+    fields = ["camera", "state/camera", "gone", "carol", "password-of-carol"]
+    body = string("MQTT") + b"\4\xec\0\0" + b"".join(map(string, fields))
+    connection = connect(port)
+    connection.sendall(bytes([0x10, len(body)]) + body)
+    assert connection.recv(4) == b"\x20\2\0\0"
+    wait_until(lambda: "$owner" in broker.ask("consume __mqtt_state --until end -q"))
+    return connection
+
+
+def finish_mqtt(broker, port):
+    if SINCE_0_6:
+        broker.client_with_will = leave_will(broker, port)
     mqtt(port, "sensor", [publish("alarms/door", "second"), publish("state/lamp", "on", retain=True)])
 
 
@@ -508,7 +555,7 @@ def make_directory(folder, has_bucket=False):
         else:
             write(broker, 2)
         finish(broker)
-        finish_mqtt(port)
+        finish_mqtt(broker, port)
         if SINCE_0_3 and not SINCE_0_4:
             with contextlib.closing(sqlite3.connect(data / "state.db")) as state, state:
                 state.execute(backdate_letter("forwards", "lanes"))
@@ -594,7 +641,7 @@ def make_cluster(folder, database_port, bucket_port=None):
         write(broker, 2)
         finish(broker)
         if SINCE_0_3:
-            finish_mqtt(port)
+            finish_mqtt(broker, port)
             sql(backdate_letter("ottla.forward", "ottla.lane"))
         broker.process.kill()
 
@@ -609,8 +656,24 @@ def make_cluster(folder, database_port, bucket_port=None):
     pack(f"{COMMIT}-{folder.name}.tar.gz", folder)
 
 
+@contextlib.contextmanager
+def postgres(work: Path, *flags: str, **options) -> Iterator[int]:
+    """Runs Postgres in a new folder of `work`, and yields its port."""
+    (work / "postgres").mkdir()
+    # Postgres refuses to run as root.
+    user = "postgres" if os.geteuid() == 0 else None
+    if user:
+        work.chmod(0o755)
+        shutil.chown(work / "postgres", user)
+    owner = {"user": user, "cwd": work / "postgres"}
+    run(POSTGRES_BIN / "initdb", "-D.", "-Uottla", "-Atrust", "-EUTF8", "--no-locale", "--no-sync", **owner)
+    port = free_port()
+    with server(port, POSTGRES_BIN / "postgres", "-D.", "-F", "-h127.0.0.1", f"-p{port}", "-k", "", *flags, **owner, **options):
+        yield port
+
+
 def main(work):
-    for name in ["directory", "tiered", "spool", "cluster", "without-bucket", "postgres", "minio/ottla"]:
+    for name in ["directory", "tiered", "spool", "cluster", "without-bucket", "minio/ottla"]:
         (work / name).mkdir(parents=True)
     if SINCE_0_4:
         with earlier_clock():
@@ -620,23 +683,16 @@ def main(work):
     else:
         make_directory(work / "directory")
 
-    # Postgres refuses to run as root.
-    user = "postgres" if os.geteuid() == 0 else None
-    if user:
-        work.chmod(0o755)
-        shutil.chown(work / "postgres", user)
-    owner = {"user": user, "cwd": work / "postgres"}
-    run(POSTGRES_BIN / "initdb", "-D.", "-Uottla", "-Atrust", "-EUTF8", "--no-locale", "--no-sync", **owner)
-    database, bucket = free_port(), free_port()
-    postgres = [POSTGRES_BIN / "postgres", "-D.", "-F", "-h127.0.0.1", f"-p{database}", "-k", ""]
+    bucket = free_port()
     minio = [MINIO, "server", "--quiet", f"--address=127.0.0.1:{bucket}", work / "minio"]
     variables = {"HOME": str(work), "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
     variables.update(MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off", MINIO_CI_CD="on")
-    with server(database, *postgres, **owner), server(bucket, *minio, env=variables):
+    with postgres(work) as database, server(bucket, *minio, env=variables):
         make_cluster(work / "cluster", database, bucket)
         if SINCE_0_3:
             make_cluster(work / "without-bucket", database)
 
 
-with tempfile.TemporaryDirectory() as temporary:
-    main(Path(temporary))
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary:
+        main(Path(temporary))

@@ -63,6 +63,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_findings_of_a_broker_of_0_6_0_are_joined_as_in_that_version() {
+        let parse = |text| serde_json::from_str::<Value>(text).unwrap();
+        let part = parse(include_str!("../released/answer-findings-0.6.0.json"));
+        let all = parse(include_str!("../released/cluster-findings-0.6.0.json"));
+        let own = json!({ "items": [all["items"][0]] });
+        assert_eq!(findings(&own, &[(2, part)], &Missing::default(), &[]), all);
+    }
+
+    #[test]
     fn a_hundred_brokers_list_five_findings_of_a_kind() {
         let report =
             |severity| json!({ "items": [{ "kind": "k", "severity": severity, "title": "It fails" }] });
