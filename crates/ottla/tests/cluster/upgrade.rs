@@ -1,4 +1,4 @@
-//! A cluster of an older release changes its binary broker by broker, under load. `.ci/long upgrade` runs these tests.
+//! A cluster of the last release changes its binary broker by broker, under load. `.ci/long upgrade` runs these tests.
 
 use std::{env, path::PathBuf};
 
@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use super::{deployment::Deployment, faults::Trial};
 
-/// Counts the brokers that answer calls from other brokers. All versions after 0.2.0 do.
+/// Counts the brokers that answer calls from other brokers.
 const CALLABLE_BROKERS: &str =
     "SELECT count(*) FROM ottla.broker JOIN ottla.counter ON name = 'calls:' || node AND value = life";
 
@@ -19,12 +19,11 @@ fn no_record_is_lost_and_no_group_rebalances() {
 
 #[test]
 #[ignore = "needs an older binary: run .ci/long upgrade"]
-fn without_a_bucket_the_layout_changes_after_the_last_old_broker() {
+fn without_a_bucket_no_record_is_lost_and_space_is_freed() {
     let mut deployment = Deployment::prepare(3, "64MiB");
     deployment.bucket.clear();
     let trial = upgrade(deployment);
     for query in [
-        "SELECT value = 3 FROM counter WHERE name = 'format'",
         "SELECT count(*) > 0 FROM blob WHERE chunk_table > 0",
         // A table was used and truncated.
         "SELECT count(*) > 0 FROM pg_class WHERE relname ~ '^chunk_[0-9]+$' AND relfilenode <> oid",
@@ -39,9 +38,6 @@ fn upgrade(mut deployment: Deployment) -> Trial {
         PathBuf::from(env::var_os("OTTLA_OLD_BINARY").expect("OTTLA_OLD_BINARY names the older release"));
     deployment.brokers.iter_mut().for_each(|broker| broker.binary = Some(old.clone()));
     deployment.start_missing();
-    let old_answers_calls = deployment.sql(CALLABLE_BROKERS).trim() != "0";
-    let old_knows_format_3 =
-        deployment.sql("SELECT count(*) > 0 FROM counter WHERE name LIKE 'format 3:%'") == "t";
     let mut trial = Trial::on(deployment);
     // Each release takes over from the other after a stop and after a crash. One broker goes back on the way.
     for (at, signal, is_new, new_brokers) in [
@@ -57,13 +53,7 @@ fn upgrade(mut deployment: Deployment) -> Trial {
             |it| assert_eq!(it.brokers[at].end(signal), (signal == Signal::TERM).then_some(0)),
             |it| it.brokers[at].binary = (!is_new).then(|| old.clone()),
         );
-        let callable = if old_answers_calls { "3" } else { new_brokers };
-        assert_eq!(trial.deployment.sql(CALLABLE_BROKERS).trim(), callable);
-        assert!(
-            old_knows_format_3
-                || new_brokers == "3"
-                || trial.deployment.sql("SELECT to_regclass('chunk_1')").is_empty()
-        );
+        assert_eq!(trial.deployment.sql(CALLABLE_BROKERS).trim(), "3");
         println!(
             "{signal:?} to broker {}: a stall of {:.2?}, then {new_brokers} new brokers",
             at + 1,
