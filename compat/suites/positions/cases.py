@@ -7,7 +7,7 @@ from launcher import until
 from trial import PATIENCE_SECONDS, Member, Trial
 
 QUICK_METADATA = "refresh=1000"                                             # the defaults are five or ten minutes
-Steps = Callable[[Trial], None]
+Steps = Callable[..., None]                                                 # takes the trial, and perhaps optional arguments
 
 
 class Case(NamedTuple):

@@ -19,7 +19,9 @@ function reportReadiness() {
     assignment = payload.memberAssignment;
     hasFetched = new Map();
   });
-  consumer.on(consumer.events.FETCH_START, ({ payload }) => hasFetched.set(payload.nodeId, hasFetched.get(payload.nodeId)));
+  consumer.on(consumer.events.FETCH_START, ({ payload }) =>
+    hasFetched.set(payload.nodeId, hasFetched.get(payload.nodeId)),
+  );
   consumer.on(consumer.events.FETCH, ({ payload }) => {
     if (![...hasFetched.set(payload.nodeId, true).values()].every(Boolean)) return;
     for (const [topic, partitions] of Object.entries(assignment)) {
