@@ -392,6 +392,7 @@ async fn open_env(
         notebook: Notebook::new(storage.clone(), ownership.clone()),
         reviews: Reviews::new(settings.memory.lag),
         fetch_positions: Default::default(),
+        consumer_watch: Default::default(),
         reader_holds: Default::default(),
         storage,
         clock,

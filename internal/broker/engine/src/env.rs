@@ -10,8 +10,9 @@ use ottla_storage::{
 };
 
 use crate::{
-    LiveSettings, Notices, Ownership, failures::Failures, fetch_positions::FetchPositions, metrics::Metrics,
-    notebook::Notebook, reader_holds::ReaderHolds, reviews::Reviews, settings::BrokerSettings,
+    LiveSettings, Notices, Ownership, Topic, failures::Failures, fetch_positions::FetchPositions,
+    metrics::Metrics, notebook::Notebook, positions::ConsumerWatch, reader_holds::ReaderHolds,
+    reviews::Reviews, settings::BrokerSettings,
 };
 
 /// The storage, the clock, the settings and the reports of one broker.
@@ -33,6 +34,7 @@ pub struct Env {
     pub(crate) notebook: Notebook,
     pub(crate) reviews: Reviews,
     pub(crate) fetch_positions: FetchPositions,
+    pub(crate) consumer_watch: ConsumerWatch,
     pub(crate) reader_holds: ReaderHolds,
 }
 
@@ -52,6 +54,10 @@ pub async fn store_note(env: &Env, name: &str, text: String) -> Result<(), State
 }
 
 impl Env {
+    pub fn consumer_watch(&self) -> &ConsumerWatch {
+        &self.consumer_watch
+    }
+
     pub fn storage_metrics(&self) -> StorageMetrics {
         self.storage.metrics()
     }
@@ -76,6 +82,13 @@ impl Env {
     /// The directories for temporary files, in the order in which to try them.
     pub fn temporary_dirs(&self) -> Vec<PathBuf> {
         self.data_dir().into_iter().chain([std::env::temp_dir()]).collect()
+    }
+
+    /// Remembers where clients stood in these topics. Call it just before they go from the catalog.
+    pub(crate) fn note_deleted(&self, topics: &[Arc<Topic>]) {
+        let now = self.clock.monotonic();
+        self.fetch_positions.note_deleted(topics, now);
+        self.consumer_watch.resets.note_deleted(topics, now);
     }
 
     pub(crate) fn settings(&self) -> Arc<BrokerSettings> {

@@ -14,6 +14,7 @@ use std::{
 use ottla_health::consumers::DAY_MS;
 use ottla_records::{LogId, Offset, crc::crc32c};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::{Topic, Topics, metrics::ClientNames, notebook::PairKey};
 
@@ -32,7 +33,7 @@ const OLD_POSITION_AGE_MAX: Duration = Duration::from_millis(DAY_MS as u64);
 const RUNNING_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// A client id at an address.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Fetcher(pub(crate) [u32; 2]);
 
 /// The answer to a fetch in one partition.

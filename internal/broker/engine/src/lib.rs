@@ -22,6 +22,7 @@
 //! | `catalog` | the current topics, and the rules for changing them |
 //! | `deletions`, `losses` | log the deletions that somebody has asked for; report the unread records that go |
 //! | `env`, `memory_waits`, `failures` | the storage, the clock and the reports that every part uses |
+//! | `positions` | the rules by which a group starts in a partition without a valid commit |
 //! | `notebook`, `reviews`, `fetch_positions`, `followed_reads` | what the broker remembers about consumers, in the store and in memory |
 //! | `reader_holds` | the records that retention must keep for groups |
 //! | `ownership` | which broker serves a log, a group or a transaction |
@@ -57,6 +58,7 @@ mod offsets_topic;
 pub mod operator;
 mod ownership;
 mod partitioner;
+pub mod positions;
 pub mod queue_admin;
 pub mod queues;
 pub mod read;

@@ -135,6 +135,22 @@ pub(crate) async fn record_expiry(
     }
 }
 
+/// Whether records of a topic may wait for a group. `positions` count in the partitions that lack one of its `offsets`.
+#[boxed]
+pub(crate) async fn has_unread(
+    env: &Env,
+    topic: &Topic,
+    offsets: &[OffsetRow],
+    positions: Vec<(OffsetKey, Offset)>,
+    has_had_members: bool,
+) -> bool {
+    let mut places = Places::of_offsets(offsets, has_had_members);
+    places.stored.splice(..0, positions.into_iter().map(|(key, offset)| (key, offset, 0)));
+    let _followed = follow(env, topic.partitions.iter().collect()).await;
+    let count = count_unread(env, topic, &places).await;
+    count.records > 0 || count.is_partial
+}
+
 /// Records the unread records of topics that are about to be deleted. This comes first, so that a crash cannot hide the loss.
 #[boxed]
 pub(crate) async fn record_deletion(env: &Env, doomed: &[Arc<Topic>]) {
@@ -216,6 +232,9 @@ pub(crate) fn former_partitions(env: &Env, name: &str) -> Option<i32> {
 
 /// Sets the conditions. In a cluster, the coordinator of a group reports its losses in all partitions.
 pub(crate) fn publish(env: &Env, topics: &Topics) {
+    if let Some(why) = env.notebook.take_damage() {
+        env.failures.task_failed("reading the history of consumers", &why);
+    }
     let (now, pages) = (env.clock.wall().0, env.notebook.pages());
     for cause in [&RECORDS_LOST, &OFFSETS_EXPIRED, &TOPIC_DELETED, &TOPIC_RESTORED, &EARLIER_LOSSES] {
         let subject_of = |loss: &Loss| {
@@ -317,17 +336,16 @@ async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateSt
         |topic: &&Arc<Topic>| of_groups.iter().any(|it| it.id == topic.id) || of_queues.contains(&topic.id);
     let read = Vec::from_iter(doomed.iter().filter(is_read));
     let _followed = follow(env, read.iter().flat_map(|it| &it.partitions).collect()).await;
-    let mut last: Option<Arc<str>> = None;
-    while !read.is_empty() {
-        let mut page = store.list_groups(last.as_deref(), GROUP_PAGE).await?;
-        let Some(end) = page.last() else { break };
-        last = Some(end.id.clone());
-        page.retain(|it| !it.id.starts_with(MARK_PREFIX));
-        let reading = Vec::from_iter(page.iter().map(|group| places_of(env, group)));
-        for (group, places) in page.iter().zip(join_all(reading).await) {
-            let places = places?;
-            for topic in &read {
-                let count = count_unread(env, topic, &places).await;
+    for topic in read {
+        let mut last: Option<Arc<str>> = None;
+        loop {
+            let mut page = store.groups_of_topic(topic.id, last.as_deref(), GROUP_PAGE).await?;
+            let Some(end) = page.last() else { break };
+            last = Some(end.id.clone());
+            page.retain(|it| !it.id.starts_with(MARK_PREFIX));
+            let reading = Vec::from_iter(page.iter().map(|group| places_in(env, group, topic)));
+            for (group, places) in page.iter().zip(join_all(reading).await) {
+                let count = count_unread(env, topic, &places?).await;
                 record(env, Some(&group.id), topic, LossCause::DeletedTopic, count, i64::MAX);
             }
         }
@@ -348,9 +366,11 @@ pub(crate) async fn offsets_of(env: &Env, group: &str) -> Result<Vec<OffsetRow>,
     }
 }
 
-async fn places_of(env: &Env, group: &GroupListing) -> Result<Places, StateStoreError> {
+async fn places_in(env: &Env, group: &GroupListing, topic: &Topic) -> Result<Places, StateStoreError> {
     if group.kind != Some(GroupKind::Share) {
-        return Ok(Places::of_offsets(&offsets_of(env, &group.id).await?, !group.protocol_type.is_empty()));
+        let keys = (0..topic.partitions.len() as i32).map(|it| topic.offset_key(it));
+        let rows = env.storage.groups().read_offsets(&group.id, keys.collect()).await?;
+        return Ok(Places::of_offsets(&rows, !group.protocol_type.is_empty()));
     }
     let rows = env.storage.groups().shares(&group.id, None).await?;
     let stored = rows.iter().map(|it| (it.key.partition, it.start, it.finished)).collect();

@@ -25,6 +25,7 @@ use crate::{
     delivery::ScheduleError,
     followed_reads::{self, LOSSES_CALL, READS_CALL},
     ownership::{AWAITS_GROUPS, CATCH_UP, PROTECTS_LETTERS},
+    positions::{NEWS_CALL, WATCH_CALL},
     queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL},
     reader_holds::HOLD_CALL,
 };
@@ -237,6 +238,16 @@ impl Operator {
                     let _ = answer.send(operator.monitor.queues.answer_rivals(question));
                 } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
                     operator.monitor.queues.hold_for_peer(positions);
+                    let _ = answer.send(Bytes::new());
+                } else if let Some(request) = body.strip_prefix(WATCH_CALL) {
+                    operator
+                        .env
+                        .consumer_watch
+                        .starts
+                        .watch_for_peer(request, operator.env.clock.monotonic());
+                    let _ = answer.send(Bytes::new());
+                } else if let Some(news) = body.strip_prefix(NEWS_CALL) {
+                    operator.env.consumer_watch.outbox.add_from_peer(news, &operator.env.ownership);
                     let _ = answer.send(Bytes::new());
                 } else if let Some(reads) = body.strip_prefix(READS_CALL) {
                     followed_reads::note_for_peer(&operator.env, reads);

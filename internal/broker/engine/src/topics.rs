@@ -155,6 +155,8 @@ pub struct Topics {
     held_bytes: usize,
     /// The number of default dead-letter topics.
     letter_topics: usize,
+    /// The highest id of a log that a stored topic has had. Later logs have higher ids.
+    newest_log: LogId,
     /// The internal topics that have no rows. See [`internal`].
     built_in: Arc<[Arc<Topic>]>,
 }
@@ -188,6 +190,7 @@ impl Topics {
             throttled_bytes: 0,
             held_bytes: 0,
             letter_topics: 0,
+            newest_log: LogId(0),
             built_in: built_in.into(),
         };
         all.insert(topics);
@@ -241,6 +244,10 @@ impl Topics {
         self.letter_topics
     }
 
+    pub(crate) fn newest_log(&self) -> LogId {
+        self.newest_log
+    }
+
     pub(crate) fn with_all(&self, topics: impl IntoIterator<Item = Arc<Topic>>) -> Self {
         let mut next = self.clone();
         next.insert(topics);
@@ -255,6 +262,7 @@ impl Topics {
             self.throttled_bytes += topic.given.throttled_bytes();
             self.held_bytes += topic.held_bytes();
             self.letter_topics += usize::from(topic.given.letter_group().is_some());
+            self.newest_log = topic.partitions.iter().map(|log| log.id()).fold(self.newest_log, LogId::max);
             if topic.name.contains('.') {
                 self.dotted.insert(names::metric_name(&topic.name), topic.clone());
             }

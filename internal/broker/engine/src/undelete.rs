@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Broker, Topic,
-    groups::{GroupError, Groups, Restart},
+    groups::{GroupError, Groups},
     internal::MARK_PREFIX,
     losses,
     operator::OperatorError,
@@ -77,7 +77,7 @@ pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Res
             let rows = (0..)
                 .zip(&topic.partitions)
                 .map(|(number, log)| row(broker, &topic, number, log.bounds().log_start));
-            let had_members = groups.restart_at(&group, rows.collect(), Restart::Undelete).await;
+            let had_members = groups.restart_at(&group, rows.collect()).await;
             return Ok(json!(had_members.map_err(unavailable)?));
         }
         UndeleteCall::BeginGroup { group, topic, partitions } => {

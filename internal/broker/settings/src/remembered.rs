@@ -64,6 +64,11 @@ impl BrokerSettings {
         SETTINGS.into_iter().filter_map(change).collect()
     }
 
+    /// Whether the configuration sets `offsets.retention.minutes`. Without it, a stopped group keeps its offsets.
+    pub fn expires_offsets(&self) -> bool {
+        self.configured("offsets.retention.minutes").is_some()
+    }
+
     pub(crate) fn configured(&self, name: &str) -> Option<&Value> {
         self.sources(name).find(|(source, _)| *source == Source::StaticBrokerConfig).map(|(_, value)| value)
     }

@@ -2,7 +2,9 @@
 
 use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, BrokerHandle, Topic, Topics, groups::Groups, unread::Fetcher};
+use ottla_engine::{
+    Broker, BrokerHandle, Topic, Topics, groups::Groups, positions::Consumer, unread::Fetcher,
+};
 use ottla_network::{ContainerName, Login, Passwords};
 use ottla_protocol::{ErrorCode, RequestHeader, Str, Uuid};
 use ottla_records::TopicId;
@@ -60,6 +62,14 @@ impl Context {
             names.client_id.as_deref().unwrap_or_default(),
             &self.peer.ip().to_canonical().to_string(),
         )
+    }
+
+    pub(crate) fn consumer(&self) -> Consumer {
+        Consumer {
+            fetcher: self.fetcher(),
+            connection: self.session.connection.id,
+            repeats_resets: self.is_librdkafka(),
+        }
     }
 
     /// Whether a share session of this connection holds records.

@@ -27,6 +27,7 @@ mod handlers;
 mod libraries;
 mod memory;
 mod metrics;
+mod missing_topics;
 mod one_leader;
 mod out_of_touch;
 #[cfg(test)]

@@ -86,6 +86,13 @@ impl Context {
         names.software.as_deref().zip(names.version.as_deref()).is_some_and(is_librdkafka_2_4_to_2_6)
     }
 
+    /// Whether the client compares its commit with the bounds of the log, and resets without a fetch. Old versions of sarama
+    /// name themselves only in their default client id.
+    pub(crate) fn compares_commit_with_bounds(&self) -> bool {
+        let names = self.session.connection.names.lock();
+        names.software.as_deref().or(names.client_id.as_deref()) == Some("sarama")
+    }
+
     pub(crate) fn is_librdkafka(&self) -> bool {
         self.session.connection.names.lock().software.as_deref().is_some_and(is_built_on_librdkafka)
     }

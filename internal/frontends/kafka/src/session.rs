@@ -16,13 +16,17 @@ use std::{
 use ottla_engine::{
     Broker,
     metrics::{ClientNames, Connection},
+    positions::Consumer,
     rules::{ANONYMOUS, Client},
 };
 use ottla_network::{Attempt, Probation, TokenCheck};
 use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::time::Instant;
 
-use crate::sasl::{Dialogue, SaslMechanism, Step};
+use crate::{
+    missing_topics::MissingTopics,
+    sasl::{Dialogue, SaslMechanism, Step},
+};
 
 /// The maximum number of requests before the client has authenticated. Clients need five.
 const REQUESTS_MAX: u8 = 16;
@@ -96,12 +100,15 @@ pub(crate) struct Session {
     pub(crate) seen_departures: Cell<Option<u32>>,
     /// Whether the producer is sent to the new leader of a partition, instead of being relayed.
     pub(crate) finds_leaders: Cell<bool>,
-    /// The client of its fetches, and when the broker has last noted all their positions.
-    pub(crate) fetcher: Cell<Option<(ottla_engine::unread::Fetcher, std::time::Duration)>>,
+    /// The client of its fetches, and the time of the first one.
+    pub(crate) first_fetch: OnceCell<(Consumer, Duration)>,
+    /// When the broker has last noted the positions of all its fetched partitions.
+    pub(crate) positions_noted_at: Cell<Option<Duration>>,
     /// Whether its latest ApiVersions request had a version that KafkaJS does not send.
     pub(crate) greets_unlike_kafkajs: Cell<bool>,
     /// Whether Metadata may have shown the client [one leader](crate::one_leader) for all partitions.
     pub(crate) may_see_one_leader: Cell<bool>,
+    pub(crate) missing_topics: RefCell<MissingTopics>,
     /// The zone in the latest client id, or else that of the client's network.
     pub(crate) named_zone: RefCell<Option<Rc<str>>>,
     /// The name of the broker's container, if the client can resolve it.
@@ -140,7 +147,9 @@ impl Session {
             finds_leaders: Cell::new(false),
             greets_unlike_kafkajs: Cell::new(false),
             may_see_one_leader: Cell::new(false),
-            fetcher: Cell::new(None),
+            first_fetch: OnceCell::new(),
+            positions_noted_at: Cell::new(None),
+            missing_topics: RefCell::default(),
             named_zone: RefCell::new(None),
             container_name: OnceCell::new(),
             early_requests: Cell::new(0),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_records::TimestampMs;
+use ottla_records::{TimestampMs, TopicId};
 
 use crate::{BoxFuture, OffsetStore, QueueStore, StateStoreError, TransactionStore};
 
@@ -156,6 +156,14 @@ pub trait GroupStore: OffsetStore + TransactionStore + QueueStore {
     /// groups that follow `after`.
     async fn list_groups(
         &self,
+        after: Option<&str>,
+        max: usize,
+    ) -> Result<Vec<GroupListing>, StateStoreError>;
+
+    /// The same for the groups that have committed offsets or the state of a queue in this topic.
+    async fn groups_of_topic(
+        &self,
+        topic: TopicId,
         after: Option<&str>,
         max: usize,
     ) -> Result<Vec<GroupListing>, StateStoreError>;

@@ -277,13 +277,32 @@ impl GroupStore for MemoryGroups {
         after: Option<&str>,
         max: usize,
     ) -> Result<Vec<GroupListing>, StateStoreError> {
-        let listing = |(id, group): (&Arc<str>, &Group)| GroupListing {
-            id: id.clone(),
-            kind: group.row.as_ref().map(|row| row.kind),
-            protocol_type: group.row.as_ref().map(|row| row.protocol_type.clone()).unwrap_or_default(),
-            has_members: !group.members.is_empty(),
-        };
         self.read(|groups| groups.behind(after).take(max).map(listing).collect())
+    }
+
+    async fn groups_of_topic(
+        &self,
+        topic: TopicId,
+        after: Option<&str>,
+        max: usize,
+    ) -> Result<Vec<GroupListing>, StateStoreError> {
+        self.read(|groups| {
+            let queues = self.queues.lock();
+            let reads = |(id, group): &(&Arc<str>, &Group)| {
+                group.offsets.keys().any(|it| it.topic == topic)
+                    || (group.row.is_some() && queues.has_share(id, topic))
+            };
+            groups.behind(after).filter(reads).take(max).map(listing).collect()
+        })
+    }
+}
+
+fn listing((id, group): (&Arc<str>, &Group)) -> GroupListing {
+    GroupListing {
+        id: id.clone(),
+        kind: group.row.as_ref().map(|row| row.kind),
+        protocol_type: group.row.as_ref().map(|row| row.protocol_type.clone()).unwrap_or_default(),
+        has_members: !group.members.is_empty(),
     }
 }
 

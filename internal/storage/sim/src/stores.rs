@@ -148,6 +148,15 @@ impl GroupStore for SimStores {
     async fn list_groups(&self, after: Option<&str>, max: usize) -> Stored<Vec<GroupListing>> {
         self.read(async |tables| tables.groups.list_groups(after, max).await)
     }
+
+    async fn groups_of_topic(
+        &self,
+        topic: TopicId,
+        after: Option<&str>,
+        max: usize,
+    ) -> Stored<Vec<GroupListing>> {
+        self.read(async |tables| tables.groups.groups_of_topic(topic, after, max).await)
+    }
 }
 
 #[async_trait]

@@ -24,9 +24,6 @@ impl Catalog {
         let doomed =
             Vec::from_iter(ids.iter().flat_map(|id| self.check_delete(*id)).flat_map(|it| with_view(&it)));
         if !doomed.is_empty() {
-            if let Err(error) = self.note_readers(&doomed).await {
-                self.env.failures.failed("finding the groups that read a deleted topic", &error);
-            }
             losses::record_deletion(&self.env, &doomed).await;
         }
         let marking = join_all(ids.iter().map(|&id| {
@@ -54,7 +51,7 @@ impl Catalog {
         }
         drop(known);
         if !deleted.is_empty() {
-            self.env.fetch_positions.note_deleted(&deleted, self.env.clock.monotonic());
+            self.env.note_deleted(&deleted);
             self.publish(|topics| deleted.iter().for_each(|topic| topics.remove(topic.id)));
             losses::remember_deleted(&self.env, &deleted).await;
             self.delete_contents(&deleted).await;

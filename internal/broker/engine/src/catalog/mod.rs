@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `requests` | the request for a new topic, and the errors of all changes |
 //! | `create`, `alter`, `delete` | the changes |
-//! | `readers` | notes the groups that are reading a topic at its deletion |
 //! | `ordered` | ordered topics and their views |
 //! | `memory` | the limits for the memory of topics |
 //!
@@ -16,7 +15,6 @@ mod create;
 mod delete;
 mod memory;
 mod ordered;
-mod readers;
 mod requests;
 
 use std::sync::{Arc, OnceLock, atomic::AtomicUsize};
@@ -26,7 +24,6 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 pub(crate) use self::ordered::prepare_stored_views;
-use self::readers::ReadTopics;
 pub use self::requests::{
     AddPartitionsError, AlterError, CreateError, DeleteError, TopicOutcome, TopicRequest,
 };
@@ -43,16 +40,14 @@ pub struct Catalog {
     host_limit: OnceLock<usize>,
     /// The memory for the segments of tiered topics, at the last measurement.
     tiered_bytes: AtomicUsize,
-    /// The owner of the groups sets it, because only a protocol adapter can read subscriptions.
-    pub(crate) read_topics: OnceLock<ReadTopics>,
 }
 
 impl Catalog {
     pub(crate) fn new(env: Arc<Env>) -> Self {
         let (topics, topic_changes) =
             (RwLock::new(Arc::new(Topics::new([], Vec::new()))), watch::Sender::new(0));
-        let (own_topics, host_limit, tiered_bytes, read_topics) = Default::default();
-        Self { env, topics, topic_changes, own_topics, host_limit, tiered_bytes, read_topics }
+        let (own_topics, host_limit, tiered_bytes) = Default::default();
+        Self { env, topics, topic_changes, own_topics, host_limit, tiered_bytes }
     }
 
     /// Takes the topics that the start has found.

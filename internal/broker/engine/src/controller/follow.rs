@@ -129,7 +129,7 @@ impl Controller {
         if gone.is_empty() && changed.is_empty() {
             return;
         }
-        self.env.fetch_positions.note_deleted(&gone, self.env.clock.monotonic());
+        self.env.note_deleted(&gone);
         self.catalog.publish(|topics| {
             // A new topic may have the name of a deleted one.
             gone.iter().for_each(|topic| topics.remove(topic.id));

@@ -24,6 +24,8 @@ use serde::{
 };
 use thiserror::Error;
 
+use crate::positions::Interests;
+
 /// The newest version of the documents.
 const VERSION: u32 = 2;
 /// The version written if a document contains nothing that is new in version 2, so that older programs can
@@ -181,6 +183,50 @@ pub(super) fn classic_rows(
         },
         members,
     }
+}
+
+/// The row of a group that never had members.
+pub(super) fn bare_row(id: &Arc<str>) -> GroupRow {
+    let state = write(FIRST_VERSION, ClassicDocument { protocol: None, leader: None, rebalance_due: false });
+    GroupRow {
+        id: id.clone(),
+        kind: GroupKind::Classic,
+        epoch: 0,
+        protocol_type: String::new(),
+        state,
+        empty_since: None,
+    }
+}
+
+/// The document of a group of any kind. Release 0.6 ignores the interests.
+#[derive(Serialize, Deserialize)]
+struct WithInterests<T> {
+    interests: Option<T>,
+    #[serde(flatten)]
+    rest: serde_json::Map<String, serde_json::Value>,
+}
+
+/// Adds interests to a row that has none.
+pub(super) fn with_interests(row: GroupRow, interests: &Interests) -> GroupRow {
+    if interests.is_empty() {
+        return row;
+    }
+    // This cannot fail: the row has been written or read as a JSON object.
+    let add = |rest| serde_json::to_vec(&WithInterests { interests: Some(interests), rest });
+    match serde_json::from_slice(&row.state).and_then(add) {
+        Ok(state) => GroupRow { state: state.into(), ..row },
+        Err(_) => row,
+    }
+}
+
+/// Undoes [`with_interests`].
+pub(super) fn split_interests(row: &GroupRow) -> Result<(GroupRow, Interests), UnreadableGroup> {
+    let split = |WithInterests { interests, rest }: WithInterests<Interests>| {
+        let state = if interests.is_some() { serde_json::to_vec(&rest)?.into() } else { row.state.clone() };
+        Ok((GroupRow { state, ..row.clone() }, interests.unwrap_or_default()))
+    };
+    let document = serde_json::from_slice(&row.state).and_then(split);
+    document.map_err(|error| UnreadableGroup { group: row.id.clone(), what: error.to_string() })
 }
 
 /// Restores a classic group from its rows.

@@ -1,45 +1,73 @@
-//! Deletes expired offsets by Kafka's rules (KIP-211).
+//! Deletes expired offsets, and the groups that have nothing left.
 //!
-//! The offsets of a group without members expire some time after the last member left, or after their commit
-//! if the group never had members. The offsets of a group with members expire some time after their commit if
-//! no member subscribes to the topic. A group with neither members nor offsets is deleted.
-//! The positions of a share group never expire, because a member that returns would skip or repeat jobs.
+//! Kafka's rules (KIP-211) say which offsets are old. Those of a group without members are old some time after the last member
+//! left, or after their commit if the group never had members. Those of a group with members are old some time after their commit
+//! if no member subscribes to the topic.
 //!
-//! The store finds groups whose offsets may have expired. The owner task of the groups makes the final
-//! decision, because only it knows the members.
+//! Old offsets expire only if the operator or the client has set a retention, and no record waits for the group. Otherwise they stay,
+//! unless there are [too many such groups](StoppedGroups). The positions of a share group never expire, because a member that returns would skip or repeat jobs.
+//!
+//! The store finds groups with old offsets. The owner task of the groups makes the final decision, because only it knows the members.
 
 use std::{collections::HashSet, sync::Arc};
 
 use ottla_coordinator::{consumer::Topics as _, share::ShareGroup};
-use ottla_records::TopicId;
+use ottla_lean::SortedSet;
+use ottla_records::{Offset, TimestampMs, TopicId};
 use ottla_storage::{
-    Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, OffsetKey, StateStoreError,
+    Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, OffsetKey, OffsetRow, StateStoreError,
 };
 
 use super::{
     error::GroupError,
-    group::EMPTY,
+    group::{EMPTY, Group},
     handle::Groups,
     parts::{GroupParts, awaits},
+    step::Step,
 };
-use crate::{internal::MARK_PREFIX, losses};
+use crate::{
+    Topic,
+    internal::MARK_PREFIX,
+    losses::{self, offsets_of},
+    positions::{Interests, Start, StoppedGroups},
+};
 
 /// How many groups one call to the store returns.
 const PAGE: usize = 200;
 /// How many expired offsets are deleted in one transaction.
 const EXPIRED_AT_ONCE: usize = 1000;
 
+/// One check of all groups.
+struct Sweep<'a> {
+    groups: &'a Groups,
+    expiry: Expiry,
+    /// Whether the operator has set `offsets.retention.minutes`.
+    has_retention: bool,
+    stopped: StoppedGroups,
+}
+
+/// What the broker knows about the topics of one group.
+struct Reading {
+    id: Arc<str>,
+    offsets: Vec<OffsetRow>,
+    interests: Interests,
+    has_had_members: bool,
+    /// The time of its last member or commit, if that is known.
+    stopped_at: Option<i64>,
+}
+
 /// Checks all groups once.
 pub(super) async fn sweep(groups: &Groups) -> Result<(), GroupError> {
     delete_offsets_of_gone_topics(groups.parts()).await?;
     // That has read the changes of other brokers, which may ask for a longer retention.
-    let retention = groups.parts().env.settings().offsets_retention;
-    let now = groups.parts().env.time.now_for_age(retention);
-    let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-    let expiry = Expiry { now, retention_ms };
-    expire_of_memberless(groups, expiry).await?;
-    expire_of_unsubscribed(groups, expiry).await?;
-    forget_empty(groups, expiry).await?;
+    let settings = groups.parts().env.settings();
+    let now = groups.parts().env.time.now_for_age(settings.offsets_retention);
+    let retention_ms = i64::try_from(settings.offsets_retention.as_millis()).unwrap_or(i64::MAX);
+    let (expiry, has_retention) = (Expiry { now, retention_ms }, settings.expires_offsets());
+    let mut sweep = Sweep { groups, expiry, has_retention, stopped: StoppedGroups::default() };
+    sweep.expire_of_memberless().await?;
+    sweep.expire_of_unsubscribed().await?;
+    sweep.tidy_groups().await?;
     Ok(groups.store().tidy_offsets(now).await?)
 }
 
@@ -59,63 +87,189 @@ pub(super) async fn delete_offsets_of_gone_topics(parts: &Arc<GroupParts>) -> Re
     Ok(())
 }
 
-async fn expire_of_memberless(groups: &Groups, expiry: Expiry) -> Result<(), GroupError> {
-    let mut after: Option<Arc<str>> = None;
-    loop {
-        let store = groups.store();
-        let found = store.groups_with_expired_offsets(expiry, after.as_deref(), PAGE).await?;
-        for id in found.groups.iter().filter(|id| groups.parts().env.ownership.coordinates(id)) {
-            expire(groups, id, Expirable::OfMemberless, expiry).await?;
+impl Sweep<'_> {
+    async fn expire_of_memberless(&mut self) -> Result<(), GroupError> {
+        let (groups, mut after) = (self.groups, None::<Arc<str>>);
+        loop {
+            let found =
+                groups.store().groups_with_expired_offsets(self.expiry, after.as_deref(), PAGE).await?;
+            for id in &found.groups {
+                if self.may_expire(id) {
+                    self.judge_stopped(id).await?;
+                }
+            }
+            if !found.groups.is_empty() {
+                losses::store(&groups.parts().env).await;
+            }
+            match found.next {
+                Some(next) => after = Some(next),
+                None => return Ok(()),
+            }
         }
-        if !found.groups.is_empty() {
-            losses::store(&groups.parts().env).await;
+    }
+
+    async fn expire_of_unsubscribed(&self) -> Result<(), GroupError> {
+        for group in
+            self.groups.in_memory().await?.iter().filter(|it| it.state != EMPTY && self.may_expire(&it.id))
+        {
+            let (reading, topics) = (self.read(&group.id).await?, self.groups.parts().catalog.topics());
+            let mut expirable = Vec::new();
+            for rows in reading.offsets.chunk_by(|one, other| one.key.topic == other.key.topic) {
+                if let Some(topic) = topics.with_id(rows[0].key.topic)
+                    && rows.iter().any(|it| {
+                        self.has_retention_for(it) && self.expiry.is_over(it.committed_at, it.expires_at)
+                    })
+                    && !awaits(topic, &group.id)
+                    && !self.has_unread(&reading, topic).await
+                {
+                    expirable.push(topic.id);
+                }
+            }
+            if !expirable.is_empty() {
+                self.expire(reading, Expirable::OfTopics(expirable)).await?;
+            }
         }
-        match found.next {
-            Some(next) => after = Some(next),
-            None => return Ok(()),
+        Ok(())
+    }
+
+    /// Brings the interests of all groups up to date, and deletes the groups that have neither members, nor offsets, nor interests.
+    async fn tidy_groups(&mut self) -> Result<(), GroupError> {
+        let (groups, mut last) = (self.groups, None::<Arc<str>>);
+        loop {
+            let page = groups.store().list_groups(last.as_deref(), PAGE).await?;
+            let Some(end) = page.last() else { return Ok(()) };
+            last = Some(end.id.clone());
+            for group in page.into_iter().filter(|it| groups.parts().env.ownership.coordinates(&it.id)) {
+                if group.kind == Some(GroupKind::Share) {
+                    if !group.has_members {
+                        forget_unused_share_group(groups, &group.id, self.expiry).await?;
+                    }
+                    continue;
+                }
+                let offsets = offsets_of(&groups.parts().env, &group.id).await?;
+                let tidied = groups.ask(&group.id, move |group, step, requester| {
+                    group.tidy(&offsets, step);
+                    // The sweep does not wait for the write, so that many groups share one sync.
+                    drop(requester.send(Ok(group.interests.empty_since())));
+                });
+                match tidied.await {
+                    Ok(Some(since)) if TimestampMs(since) <= self.expiry.cutoff() => {
+                        self.judge_stopped(&group.id).await?;
+                    }
+                    // The owner reports an unreadable group.
+                    Ok(_) | Err(GroupError::Unreadable(_)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
         }
+    }
+
+    /// Decides about a group without members whose retention time is over.
+    async fn judge_stopped(&mut self, id: &Arc<str>) -> Result<(), GroupError> {
+        let reading = match self.read(id).await {
+            Err(GroupError::Unreadable(_)) => return Ok(()),
+            reading => reading?,
+        };
+        let known = self.groups.parts().catalog.topics();
+        let names = reading.interests.names().chain(reading.offsets.iter().map(|it| &it.topic_name));
+        let topics = Vec::from_iter(SortedSet::from_iter(names).into_iter().filter_map(|it| known.named(it)));
+        // A topic that waits for a group would keep its records for ever without the group's offsets.
+        if topics.iter().any(|topic| awaits(topic, &reading.id)) {
+            return Ok(());
+        }
+        let mut expires = self.has_retention || reading.offsets.iter().any(|it| self.has_retention_for(it));
+        for topic in topics {
+            expires = expires && !self.has_unread(&reading, topic).await;
+        }
+        if expires {
+            return self.expire(reading, Expirable::OfMemberless).await;
+        }
+        let lifetime_ms = reading.stopped_at.and_then(|it| reading.interests.lifetime_ms(it));
+        match self.stopped.add(reading.id, lifetime_ms) {
+            Some(shortest_lived) => {
+                self.expire(self.read(&shortest_lived).await?, Expirable::OfMemberless).await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// A dead-letter topic keeps its letters for ever. Without the marks, their jobs would be sent again.
+    fn may_expire(&self, group: &str) -> bool {
+        self.groups.parts().env.ownership.coordinates(group) && !group.starts_with(MARK_PREFIX)
+    }
+
+    fn has_retention_for(&self, row: &OffsetRow) -> bool {
+        self.has_retention || row.expires_at.is_some()
+    }
+
+    async fn read(&self, id: &Arc<str>) -> Result<Reading, GroupError> {
+        let offsets = offsets_of(&self.groups.parts().env, id).await?;
+        let state = self.groups.run(id, |group, _| {
+            let left_at = group.row.as_ref().and_then(|it| it.empty_since);
+            Ok((group.interests.clone(), !group.machine.protocol_type().is_empty(), left_at))
+        });
+        let (interests, has_had_members, left_at) = state.await?;
+        let stopped_at = offsets.iter().map(|it| it.committed_at).chain(left_at).max().map(TimestampMs::get);
+        let stopped_at = stopped_at.or(interests.empty_since());
+        Ok(Reading { id: id.clone(), offsets, interests, has_had_members, stopped_at })
+    }
+
+    /// Whether records of a topic may wait for the group.
+    async fn has_unread(&self, reading: &Reading, topic: &Topic) -> bool {
+        let position = |index| match reading.interests.start(topic, index, None)? {
+            Start::FirstRecord => Some((topic.offset_key(index), Offset::ZERO)),
+            Start::Position { offset, .. } => Some((topic.offset_key(index), offset)),
+            Start::Open => None,
+        };
+        let positions = (0..topic.partitions.len() as i32).filter_map(position).collect();
+        let (env, Reading { offsets, has_had_members, .. }) = (&self.groups.parts().env, reading);
+        losses::has_unread(env, topic, offsets, positions, *has_had_members).await
+    }
+
+    /// Deletes the old offsets of a group with their positions. Offsets of unsubscribed topics expire only in groups with members,
+    /// and all others only in groups without members.
+    async fn expire(&self, reading: Reading, which: Expirable) -> Result<(), GroupError> {
+        let Reading { id, mut offsets, has_had_members, .. } = reading;
+        let (groups, topics) = (self.groups, self.groups.parts().catalog.topics());
+        let (is_stopped, mut deleted) = (which == Expirable::OfMemberless, HashSet::new());
+        let result = delete_expired(groups, &id, which, self.expiry, &mut deleted).await;
+        let expired = Vec::from_iter(offsets.extract_if(.., |row| deleted.contains(&row.key)));
+        let is_whole = |topic| has_had_members && offsets.iter().all(|row| row.key.topic != topic);
+        losses::record_expiry(&groups.parts().env, &topics, &id, &expired, &is_whole).await;
+        result?;
+        let ended = groups.run(&id, move |group, _| {
+            if is_stopped && offsets.is_empty() && !group.has_members() {
+                group.interests.clear();
+            }
+            group.end_positions(&Vec::from_iter(deleted), &offsets, &topics);
+            Ok(())
+        });
+        ended.await
     }
 }
 
-async fn expire_of_unsubscribed(groups: &Groups, expiry: Expiry) -> Result<(), GroupError> {
-    let in_memory = groups.in_memory().await?;
-    for group in in_memory {
-        if group.state == EMPTY {
-            continue;
+impl Group {
+    /// `offsets` are the group's commits of a moment ago. A later commit is kept, even if the group is deleted.
+    fn tidy(&mut self, offsets: &[OffsetRow], step: &mut Step<'_>) {
+        if self.is_share_group() {
+            return;
         }
-        let (mut topics, known) =
-            (groups.store().offset_topics(Some(&group.id)).await?, groups.parts().catalog.topics());
-        topics.retain(|it| known.with_id(it.id).is_none_or(|topic| !awaits(topic, &group.id)));
-        let which = Expirable::OfTopics(topics.into_iter().map(|topic| topic.id).collect());
-        expire(groups, &group.id, which, expiry).await?;
+        let (topics, now) = (step.context.parts.catalog.topics(), step.context.parts.env.clock.wall().0);
+        let is_consumer = !self.id.starts_with(MARK_PREFIX);
+        for row in offsets.iter().filter(|it| is_consumer && it.offset.0 >= 0) {
+            // An import and release 0.6 store offsets without interests.
+            if let Some(topic) = topics.with_id(row.key.topic) {
+                self.interests.note_commit(topic, None);
+                self.interests.note_replaced(topic, row.key.partition.0);
+            }
+        }
+        self.follow_subscription(step);
+        let is_empty = offsets.is_empty() && !self.has_members();
+        self.interests.note_empty(is_empty, now);
+        if is_empty && self.interests.is_empty() {
+            let _ = self.delete(step);
+        }
     }
-    Ok(())
-}
-
-/// Deletes the expired offsets of a group. Offsets of unsubscribed topics expire only in groups with members, and all
-/// others only in groups without members.
-async fn expire(groups: &Groups, group: &str, which: Expirable, expiry: Expiry) -> Result<(), GroupError> {
-    // A dead-letter topic keeps its letters for ever. Without the marks, their jobs would be sent again.
-    if group.starts_with(MARK_PREFIX) {
-        return Ok(());
-    }
-    let (parts, topics) = (groups.parts(), groups.parts().catalog.topics());
-    let is_stopped = which == Expirable::OfMemberless;
-    let mut rows = losses::offsets_of(&parts.env, group).await?;
-    // A topic that waits for a group would keep its records for ever without the group's offsets.
-    if is_stopped
-        && rows.iter().filter_map(|row| topics.with_id(row.key.topic)).any(|topic| awaits(topic, group))
-    {
-        return Ok(());
-    }
-    let has_had_members = !is_stopped
-        || groups.store().load_group(group).await?.is_some_and(|it| !it.row.protocol_type.is_empty());
-    let mut deleted = HashSet::new();
-    let result = delete_expired(groups, group, which, expiry, &mut deleted).await;
-    let expired = Vec::from_iter(rows.extract_if(.., |row| deleted.contains(&row.key)));
-    let is_whole = |topic| has_had_members && rows.iter().all(|row| row.key.topic != topic);
-    losses::record_expiry(&parts.env, &topics, group, &expired, &is_whole).await;
-    result
 }
 
 /// Adds the keys to `all_deleted`, even if a later step fails.
@@ -152,35 +306,6 @@ async fn delete_expired(
         all_deleted.extend(deleted);
         if !more {
             return Ok(());
-        }
-    }
-}
-
-/// Deletes the groups that have neither members nor offsets.
-async fn forget_empty(groups: &Groups, expiry: Expiry) -> Result<(), GroupError> {
-    let store = groups.store();
-    let mut last: Option<Arc<str>> = None;
-    loop {
-        let page = store.list_groups(last.as_deref(), PAGE).await?;
-        let Some(end) = page.last() else { return Ok(()) };
-        last = Some(end.id.clone());
-        for group in page.into_iter().filter(|it| it.kind.is_some() && !it.has_members) {
-            if !groups.parts().env.ownership.coordinates(&group.id) {
-                continue;
-            }
-            if group.kind == Some(GroupKind::Share) {
-                forget_unused_share_group(groups, &group.id, expiry).await?;
-            } else if !store.has_offsets(&group.id).await? {
-                let forget = groups.ask(&group.id, |group, step, requester| {
-                    // Offsets that were committed since the check are kept.
-                    if !group.has_members() && !group.is_share_group() {
-                        let _ = group.delete(step);
-                    }
-                    // The sweep does not wait for the write, so that many deletions share one sync.
-                    drop(requester.send(Ok(())));
-                });
-                forget.await?;
-            }
         }
     }
 }

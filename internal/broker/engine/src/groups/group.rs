@@ -2,13 +2,15 @@
 
 use std::{any::Any, sync::Arc};
 
-use ottla_storage::{GroupChange, GroupKind, GroupListing, QueueChange};
+use ottla_records::LogId;
+use ottla_storage::{GroupChange, GroupKind, GroupListing, GroupRow, QueueChange};
 
 use super::{
     error::GroupError,
     memory::Share,
     step::{Outcome, StateMachine, Step, StepContext},
 };
+use crate::positions::Interests;
 
 /// The protocol type of consumer groups.
 pub(super) const CONSUMER: &str = "consumer";
@@ -44,19 +46,37 @@ impl GroupOverview {
 pub(super) struct Group {
     pub(super) id: Arc<str>,
     pub(super) machine: Box<dyn StateMachine>,
-    /// Whether the group has a row in the database.
+    /// The stored row of the state machine, without the interests. `None` in a share group, and if the group never had members.
+    pub(super) row: Option<GroupRow>,
+    /// Whether the state machine has a row in the database.
     pub(super) is_stored: bool,
+    pub(super) interests: Interests,
+    /// The newest log of any topic when the last member joined.
+    pub(super) newest_log: LogId,
     /// The version of the settings that the state machine has.
     pub(super) settings_version: u64,
     /// The bytes that count against the memory of groups.
     counted_bytes: usize,
+    /// The part of them that the interests take.
+    interest_bytes: usize,
     /// The number of steps since they were last computed.
     uncounted_steps: usize,
 }
 
 impl Group {
     pub(super) fn new(id: Arc<str>, machine: Box<dyn StateMachine>, is_stored: bool) -> Self {
-        Self { id, machine, is_stored, settings_version: 0, counted_bytes: 0, uncounted_steps: 0 }
+        Self {
+            id,
+            machine,
+            row: None,
+            is_stored,
+            interests: Interests::default(),
+            newest_log: LogId(0),
+            settings_version: 0,
+            counted_bytes: 0,
+            interest_bytes: 0,
+            uncounted_steps: 0,
+        }
     }
 
     /// Begins a step with the current settings.
@@ -66,7 +86,12 @@ impl Group {
             self.machine.configure(&self.id, &context.settings);
             self.settings_version = version;
         }
-        Step::new(self.id.clone(), self.is_stored, context)
+        let mut step = Step::new(self.id.clone(), self.is_stored, context);
+        // A member that joins now has no position in a deleted topic.
+        if !self.has_members() {
+            self.follow_topics(&mut step);
+        }
+        step
     }
 
     pub(super) fn is_share_group(&self) -> bool {
@@ -114,14 +139,22 @@ impl Group {
         Ok(())
     }
 
-    /// Adopts the step's new state machine, and updates the memory that the group holds. The exact value takes time
-    /// proportional to the number of members, so it is computed only after a number of steps. Until then the
-    /// request's estimate is added.
-    pub(super) fn finish_step(&mut self, outcome: &mut Outcome, share: &mut Share) {
-        if let Some(successor) = outcome.successor.take() {
+    /// Adopts the step's new state machine, and adds the interests to its changes. `members_before` is the earlier number of members.
+    pub(super) fn finish_step(&mut self, step: &mut Step<'_>, members_before: usize) {
+        if let Some(successor) = step.outcome.successor.take() {
             self.machine = successor;
         }
-        self.is_stored |= !outcome.changes.is_empty();
+        self.is_stored |= !step.outcome.changes.is_empty();
+        if self.machine.member_count() > members_before {
+            self.newest_log = step.context.parts.catalog.topics().newest_log();
+        }
+        self.store_interests(step);
+        self.update_memory(&step.outcome, &mut step.context.share);
+    }
+
+    /// Updates the memory that the group holds. The exact value takes time proportional to the number of members, so it is
+    /// computed only after a number of steps. Until then the request's estimate is added.
+    fn update_memory(&mut self, outcome: &Outcome, share: &mut Share) {
         // Joins are answered at the end of a rebalance, which drops the previous assignments.
         if outcome.growth == 0 && outcome.changes.is_empty() && outcome.joins == 0 {
             return;
@@ -136,9 +169,16 @@ impl Group {
     }
 
     pub(super) fn count_memory(&mut self, share: &mut Share) {
-        let bytes = ENTRY_BYTES + self.id.len() + self.machine.held_bytes();
+        let row_bytes = self.row.as_ref().map_or(0, |it| it.state.len());
+        let bytes = ENTRY_BYTES + self.id.len() + self.machine.held_bytes() + row_bytes + self.interest_bytes;
         share.change(self.counted_bytes, bytes);
         (self.counted_bytes, self.uncounted_steps) = (bytes, 0);
+    }
+
+    pub(super) fn count_interests(&mut self, share: &mut Share) {
+        let (before, now) = (self.interest_bytes, self.interests.held_bytes());
+        share.change(before, now);
+        (self.counted_bytes, self.interest_bytes) = (self.counted_bytes - before + now, now);
     }
 
     /// Refuses the group's waiting requests, and frees its memory.

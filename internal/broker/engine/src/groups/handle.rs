@@ -14,12 +14,12 @@ use super::{
     description::GroupDescription,
     error::GroupError,
     group::{Group, GroupOverview, forget_all},
+    interests::is_visible,
     parts::GroupParts,
     patterns::Resolver,
     step::{Requester, Step, StepContext},
     table::{Message, Table, Work},
 };
-use crate::notebook::Change;
 
 /// How many groups are read from the store at a time.
 const LIST_PAGE: usize = 1000;
@@ -61,8 +61,13 @@ impl Groups {
             let page = self.store().list_groups(last.as_deref(), LIST_PAGE).await?;
             let Some(end) = page.last() else { break };
             last = Some(end.id.clone());
-            let own = page.into_iter().filter(|listing| self.parts().env.ownership.coordinates(&listing.id));
-            groups.extend(own.map(|listing| (listing.id.clone(), GroupOverview::of(listing))));
+            for listing in page {
+                if self.parts().env.ownership.coordinates(&listing.id)
+                    && is_visible(self.store(), &listing).await?
+                {
+                    groups.insert(listing.id.clone(), GroupOverview::of(listing));
+                }
+            }
         }
         groups.extend(self.in_memory().await?.into_iter().map(|group| (group.id.clone(), group)));
         Ok(groups.into_values().collect())
@@ -97,12 +102,7 @@ impl Groups {
             Ok(())
         })
         .await?;
-        let env = &self.parts().env;
-        env.conditions.forget(&Named::Group(group.into()));
-        // A new topic must not bring the group back.
-        let readers =
-            Vec::from_iter(env.notebook.pages().readers.iter().filter(|it| it.group == group).cloned());
-        readers.into_iter().for_each(|it| env.notebook.change(Change::RemoveReader(it)));
+        self.parts().env.conditions.forget(&Named::Group(group.into()));
         Ok(())
     }
 

@@ -18,7 +18,8 @@
 //! | `settings` | the settings of groups |
 //! | `patterns` | regular expressions in subscriptions, and the topics they match |
 //! | `pattern_syntax` | their syntax, which is RE2/J's |
-//! | `restarts` | moves the readers of a deleted topic to the start of the next topic of that name |
+//! | `interests` | keeps a group's interests in step with its members and its topics |
+//! | `positions` | tells consumers where their group starts without a commit |
 //! | `expiry` | the deletion of expired offsets |
 //! | `memory` | the memory budget of groups |
 //! | `documents` | groups as rows of the state database and back |
@@ -45,6 +46,7 @@ mod error;
 mod expiry;
 mod group;
 mod handle;
+mod interests;
 mod memory;
 mod offsets;
 mod owner;
@@ -52,7 +54,7 @@ mod parts;
 #[doc(hidden)]
 pub mod pattern_syntax;
 mod patterns;
-mod restarts;
+mod positions;
 mod scheduler;
 mod settings;
 mod share_group;
@@ -72,7 +74,7 @@ pub(crate) use documents::{read_classic, read_consumer};
 pub use error::GroupError;
 pub use group::GroupOverview;
 pub use handle::Groups;
-pub(crate) use offsets::Restart;
+pub(crate) use interests::is_visible;
 pub use owner::Owner;
 pub use parts::GroupParts;
 pub use patterns::Subscriber;

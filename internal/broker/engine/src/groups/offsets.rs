@@ -1,58 +1,60 @@
 //! Commits, fetches and deletes offsets. They exist only as rows, and the group in memory decides who may use them.
 
-use std::{collections::HashSet, sync::Arc};
-
 use ottla_coordinator::{classic, consumer::Topics as _};
 use ottla_lean::boxed;
-use ottla_records::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use ottla_records::TopicId;
 use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout_at},
-};
+use tokio::sync::oneshot;
 
 use super::{
     claims::{CommitClaim, FetchClaim},
     classic_group::remove_members,
-    description::Subscription,
     error::GroupError,
-    group::CONSUMER,
+    group::{CONSUMER, Group},
     handle::Groups,
+    parts::GroupParts,
+    step::Step,
 };
-use crate::{
-    Topic,
-    losses::{PATIENCE, follow},
-    read::first_after,
-};
+use crate::{internal::MARK_PREFIX, losses::offsets_of, positions::INTEREST_BYTES};
 
-/// The reason for [`Groups::restart_at`].
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Restart {
-    /// A group without members that read the topic moves only in the partitions in which it has an offset.
-    Undelete,
-    /// The group always moves in all partitions, because a consumer may leave its group while its topic is missing.
-    NewTopic,
+/// A commit that waits for its group.
+struct Commit<S> {
+    claim: CommitClaim,
+    offsets: Vec<OffsetRow>,
+    store: S,
 }
 
-/// A record is recent for this long: the clients' default `max.poll.interval.ms`, during which a busy member may not have seen it.
-const RECENT_MS: i64 = 300_000;
+impl<F, S: FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F> Commit<S> {
+    fn check(&self, group: &mut Group, parts: &GroupParts) -> Result<(), GroupError> {
+        if group.is_blank() && self.claim.epoch >= 0 {
+            return Err(GroupError::NotFound);
+        }
+        group.machine.may_commit(&self.claim, &self.offsets, parts.env.clock.monotonic())
+    }
 
-/// An offset that the broker commits for a group.
-pub(super) fn plain_row(
-    topic: &Topic,
-    key: OffsetKey,
-    offset: Offset,
-    committed_at: TimestampMs,
-) -> OffsetRow {
-    let (topic_name, leader_epoch) = (topic.name.clone(), LeaderEpoch::NONE);
-    OffsetRow {
-        key,
-        topic_name,
-        offset,
-        leader_epoch,
-        metadata: String::new(),
-        committed_at,
-        expires_at: None,
+    fn begin(mut self, group: &Group, parts: &GroupParts) -> F {
+        // A topic may have been deleted since the request was read. Its offsets are then left out. If a topic
+        // still exists here, it can only be deleted after this commit, and its offsets are deleted with it.
+        parts.catalog.while_topics_stay(|topics| {
+            self.offsets.retain(|row| topics.with_id(row.key.topic).is_some());
+            (self.store)(parts.env.storage.groups(), &group.id, self.offsets)
+        })
+    }
+}
+
+impl Group {
+    /// Begins an interest in the topics of a commit. A negative offset ends the position in its partition.
+    fn note_commit(&mut self, offsets: &[OffsetRow], step: &mut Step<'_>) {
+        let (topics, now) = (step.context.parts.catalog.topics(), step.context.parts.env.clock.wall().0);
+        for rows in offsets.chunk_by(|one, other| one.key.topic == other.key.topic) {
+            let Some(topic) = topics.with_id(rows[0].key.topic) else { continue };
+            if rows.iter().any(|it| it.offset.0 >= 0) && Self::has_room(step, INTEREST_BYTES) {
+                self.interests.note_commit(topic, Some(now));
+            }
+            for row in rows.iter().filter(|it| it.offset.0 < 0) {
+                self.interests.end(topic, row.key.partition.0);
+            }
+        }
     }
 }
 
@@ -95,7 +97,8 @@ impl Groups {
         Ok(())
     }
 
-    /// Moves a group to these offsets, which belong to one topic. Returns whether it had members that may read the topic.
+    /// Moves a group to these offsets of an undeleted topic. Returns whether it had members that may read the topic.
+    /// A group without them moves only in the partitions in which it has an offset.
     ///
     /// Such members are removed in the same step, so that they cannot commit their positions again. They join again by themselves.
     #[boxed]
@@ -103,10 +106,8 @@ impl Groups {
         &self,
         group: &str,
         mut offsets: Vec<OffsetRow>,
-        why: Restart,
     ) -> Result<bool, GroupError> {
         let present = self.fetch_offsets(group, None, offsets.iter().map(|it| it.key).collect()).await?;
-        let starts = self.safe_starts(group, &offsets).await?;
         let (sender, begun) = oneshot::channel();
         let reset = self.parts().awaited(group, &offsets);
         self.ask_classic(group, move |group, step, token| {
@@ -115,17 +116,11 @@ impl Groups {
             }
             let subscription = group.machine.subscription(&step.context.settings);
             let mut members = Vec::new();
-            // A pattern may not have matched the new topic yet.
-            if why == Restart::NewTopic
-                || offsets.first().is_some_and(|it| subscription.may_have(&it.topic_name))
-            {
+            if offsets.first().is_some_and(|it| subscription.may_have(&it.topic_name)) {
                 members = group.machine.describe(&step.topics()).into_committers();
             }
-            if members.is_empty() && why == Restart::Undelete {
+            if members.is_empty() {
                 offsets.retain(|row| present.iter().any(|it| it.key == row.key));
-            }
-            if !members.is_empty() {
-                offsets.extend(starts);
             }
             let parts = &step.context.parts;
             let stored = parts.catalog.while_topics_stay(|topics| {
@@ -137,10 +132,8 @@ impl Groups {
                 step.reply_to_waiting(vec![(token, classic::Answer::Left(Vec::new()))]);
                 return Ok(());
             }
-            let reason = Some(match why {
-                Restart::Undelete => "an undelete has moved the group's offsets",
-                Restart::NewTopic => "a topic of the group was deleted and created again",
-            });
+            step.outcome.keeps_interests = true;
+            let reason = Some("an undelete has moved the group's offsets");
             let leaving = members.iter().map(|it| classic::Leaving {
                 member_id: it.as_str(),
                 instance_id: None,
@@ -157,58 +150,40 @@ impl Groups {
         Ok(had_members)
     }
 
-    /// Offsets for the partitions of the group's other topics that lack a commit. A member that joins again could start at their end.
-    ///
-    /// Only a partition without older records gets one. In the others, the right offset depends on the member's `auto.offset.reset`.
-    #[boxed]
-    async fn safe_starts(&self, group: &str, moved: &[OffsetRow]) -> Result<Vec<OffsetRow>, GroupError> {
-        let subscription =
-            self.run(group, |group, step| Ok(group.machine.subscription(&step.context.settings)));
-        let Subscription::Topics(names) = subscription.await? else { return Ok(Vec::new()) };
-        let (env, topics, mut starts) = (&self.parts().env, self.parts().catalog.topics(), Vec::new());
-        let (now, deadline) = (env.clock.wall(), Instant::now() + PATIENCE);
-        let recent = TimestampMs(now.0.saturating_sub(RECENT_MS));
-        let is_other = |topic: &&Arc<Topic>| moved.first().is_none_or(|it| it.key.topic != topic.id);
-        for topic in names.iter().filter_map(|name| topics.named(name)).filter(is_other) {
-            let keys = Vec::from_iter((0..topic.partitions.len() as i32).map(|it| topic.offset_key(it)));
-            let rows = self.store().read_offsets(group, keys.clone()).await?;
-            let committed: HashSet<_> = rows.iter().filter(|it| it.offset.0 >= 0).map(|it| it.key).collect();
-            let open = keys.into_iter().zip(&topic.partitions).filter(|(key, _)| !committed.contains(key));
-            let open = Vec::from_iter(open);
-            let _followed = follow(env, open.iter().map(|it| it.1).collect()).await;
-            for (key, log) in open {
-                let first = timeout_at(deadline, first_after(log, recent)).await.ok().flatten();
-                if let Some(offset) = first.filter(|it| it.0 >= 0 && *it == log.bounds().log_start) {
-                    starts.push(plain_row(topic, key, offset, now));
-                }
-            }
-        }
-        Ok(starts)
-    }
-
     /// Calls `store` if the sender may commit these offsets. The group cannot change in between, so commits reach the
     /// store in their order. The caller awaits the write, and the group does not wait for it.
     pub(crate) async fn begin_commit<F: Send + 'static>(
         &self,
         group: &str,
         claim: CommitClaim,
-        mut offsets: Vec<OffsetRow>,
+        offsets: Vec<OffsetRow>,
         store: impl FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F + Send + 'static,
     ) -> Result<F, GroupError> {
         let may_lag = self.parts().env.ownership.may_lag();
         let topics = Vec::from_iter(offsets.iter().filter(|_| may_lag).map(|row| row.key.topic));
-        let begun = self.run_short(group, move |group, parts| {
-            if group.is_blank() && claim.epoch >= 0 {
-                return Err(GroupError::NotFound);
-            }
-            group.machine.may_commit(&claim, &offsets, parts.env.clock.monotonic())?;
-            // A topic may have been deleted since the request was read. Its offsets are then left out. If a topic
-            // still exists here, it can only be deleted after this commit, and its offsets are deleted with it.
-            Ok(parts.catalog.while_topics_stay(|topics| {
-                offsets.retain(|row| topics.with_id(row.key.topic).is_some());
-                store(parts.env.storage.groups(), &group.id, offsets)
-            }))
-        });
+        let begun = async {
+            // The offsets of marks are no positions of a consumer.
+            let (mut waiting, has_interests) =
+                (Some(Commit { claim, offsets, store }), !group.starts_with(MARK_PREFIX));
+            let at_once = self.table().run_if_free(group, |group, parts| {
+                let commit = waiting.take_if(|it| !has_interests || group.interests.knows(&it.offsets))?;
+                Some(commit.check(group, parts).map(|()| commit.begin(group, parts)))
+            });
+            let (at_once, waiting) = (at_once.ok().flatten(), waiting);
+            let Some(commit) = waiting else { return at_once.unwrap_or(Err(GroupError::Stopping)) };
+            let in_step = self.run(group, move |group, step| {
+                let is_news = has_interests && !group.interests.knows(&commit.offsets);
+                if is_news {
+                    group.follow_topics(step);
+                }
+                commit.check(group, &step.context.parts)?;
+                if is_news {
+                    group.note_commit(&commit.offsets, step);
+                }
+                Ok(commit.begin(group, &step.context.parts))
+            });
+            in_step.await
+        };
         // The check and the write share a round trip. The offsets of a replaced topic do no harm, because they have its old id.
         let (checked, begun) = tokio::join!(self.check_topics(group, &topics, |id| *id), begun);
         checked.and(begun)
@@ -286,6 +261,7 @@ impl Groups {
     pub async fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Result<Vec<bool>, GroupError> {
         self.check_exists(group).await?;
         self.check_topics(group, &keys, |key| key.topic).await?;
+        let committed = offsets_of(&self.parts().env, group).await?;
         let begun = self.run(group, move |group, step| {
             // Only the subscriptions of consumers and of streams groups can be read.
             if group.has_members()
@@ -299,7 +275,9 @@ impl Groups {
                 |key: &OffsetKey| topics.name(key.topic).is_none_or(|name| !subscription.may_have(&name));
             let deleted: Vec<bool> = keys.iter().map(is_free).collect();
             let free = keys.into_iter().zip(&deleted).filter(|(_, is_free)| **is_free).map(|(key, _)| key);
-            let stored = step.context.parts.env.storage.groups().delete_offsets(&group.id, free.collect());
+            let free = Vec::from_iter(free);
+            group.end_positions(&free, &committed, &step.context.parts.catalog.topics());
+            let stored = step.context.parts.env.storage.groups().delete_offsets(&group.id, free);
             Ok((deleted, stored))
         });
         let (deleted, stored) = begun.await?;

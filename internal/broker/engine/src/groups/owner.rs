@@ -11,7 +11,6 @@ use super::{
     expiry::{delete_offsets_of_gone_topics, sweep},
     handle::Groups,
     parts::GroupParts,
-    restarts::{explain_subscriptions, restart_readers},
     scheduler::Scheduler,
     settings::GroupSettings,
     step::{Event, StepContext},
@@ -25,8 +24,6 @@ const LOAD_PAGE: usize = 1000;
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 /// The minimum time between two resolutions of regular expressions after topics have changed.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a failure to move the readers of deleted topics.
-const RESTART_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How many messages are handled before timeouts and events are checked.
 const MESSAGES_AT_ONCE: usize = 64;
 
@@ -40,9 +37,6 @@ pub struct Owner {
     resolve_at: Option<Duration>,
     resolved_at: Option<Duration>,
     is_resolving: bool,
-    /// When to look for the readers of deleted topics that exist again.
-    restart_at: Option<Duration>,
-    is_restarting: bool,
     /// When to check for expired offsets next. `None` while a check is running.
     sweep_at: Option<Duration>,
     expiry_interval: Duration,
@@ -58,12 +52,15 @@ impl Owner {
         let (to_owner, messages) = mpsc::unbounded_channel();
         let table = Arc::new(Table::new(parts.clone(), to_owner));
         let expiry_interval = settings.expiry_interval;
-        explain_subscriptions(&parts, settings.clone());
         let context = StepContext::new(parts.clone(), settings);
         let _ = parts.env.metrics.group_bytes.set(context.share.gauge());
         let [handle, groups] = Groups::pair(&table, &context);
         let mut scheduler = Scheduler::new(table, context);
         delete_offsets_of_gone_topics(&parts).await?;
+        // The groups take over the readers that release 0.6 has noted. After a failure, the next review reads the notebook.
+        let _ = parts.env.notebook.synchronize().await;
+        let deliverer = groups.clone();
+        scheduler.context.start(async move { deliverer.deliver_news().await });
         // Otherwise the groups are loaded when the broker gains their shards.
         if parts.env.ownership.owns_all_shards() {
             load_all(&parts, &mut scheduler).await?;
@@ -75,8 +72,6 @@ impl Owner {
             resolve_at: None,
             resolved_at: None,
             is_resolving: false,
-            restart_at: None,
-            is_restarting: false,
             sweep_at: Some(parts.env.clock.monotonic().saturating_add(expiry_interval)),
             expiry_interval,
         };
@@ -128,10 +123,8 @@ impl Owner {
 
     /// How long the owner can sleep if no request comes.
     fn until_next(&self) -> Duration {
-        let next = [self.scheduler.next_due(), self.resolution_due(), self.restart_due(), self.sweep_at]
-            .into_iter()
-            .flatten()
-            .min();
+        let next =
+            [self.scheduler.next_due(), self.resolution_due(), self.sweep_at].into_iter().flatten().min();
         next.map_or(SLEEP_MAX, |at| at.saturating_sub(self.now()).min(SLEEP_MAX))
     }
 
@@ -142,10 +135,6 @@ impl Owner {
     /// When regular expressions are due to be resolved, unless this is already running.
     fn resolution_due(&self) -> Option<Duration> {
         self.resolve_at.filter(|_| !self.is_resolving)
-    }
-
-    fn restart_due(&self) -> Option<Duration> {
-        self.restart_at.filter(|_| !self.is_restarting)
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -162,10 +151,6 @@ impl Owner {
             Event::Adopted => self.topics_changed(),
             Event::Granted(piece) => self.scheduler.context.share.grant(piece),
             Event::Swept => self.sweep_at = Some(self.now().saturating_add(self.expiry_interval)),
-            Event::Restarted { is_complete } => {
-                let retry_at = (!is_complete).then(|| self.now().saturating_add(RESTART_RETRY_PAUSE));
-                (self.restart_at, self.is_restarting) = (self.restart_at.or(retry_at), false);
-            }
         }
     }
 
@@ -177,8 +162,9 @@ impl Owner {
     /// Handles changes to topics, or to the permissions for them.
     fn topics_changed(&mut self) {
         self.resolve_soon();
-        self.restart_at = Some(self.now());
-        self.scheduler.queue_topic_change(&Arc::default(), |group| group.machine.watches_topics());
+        let topics = self.groups.parts().catalog.topics();
+        self.scheduler
+            .queue_topic_change(&Arc::default(), |it| it.machine.watches_topics() || it.must_follow(&topics));
     }
 
     fn run_due(&mut self) {
@@ -186,14 +172,6 @@ impl Owner {
         if self.resolution_due().is_some_and(|at| at <= now) {
             self.resolve_at = None;
             self.resolve_patterns();
-        }
-        if self.restart_due().is_some_and(|at| at <= now) {
-            (self.restart_at, self.is_restarting) = (None, true);
-            let groups = self.groups.clone();
-            // A failure of the store has a condition of its own.
-            self.scheduler.context.start(async move {
-                Event::Restarted { is_complete: restart_readers(&groups).await.is_ok() }
-            });
         }
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep_at = None;

@@ -10,9 +10,10 @@ use ottla_storage::{BoxFuture, GroupKind, StateStoreError, StoredGroup, conditio
 use super::{
     classic_group, consumer_group,
     description::Subscription,
-    documents::UnreadableGroup,
+    documents::{UnreadableGroup, split_interests},
     error::GroupError,
     group::{Group, GroupOverview},
+    interests::is_bare,
     patterns::{Resolved, SubscribedPattern},
     settings::GroupSettings,
     share_group,
@@ -76,7 +77,12 @@ impl Scheduler {
         drop(shard);
 
         let mut is_busy = topic_change.is_some_and(|resolved| {
-            self.step(&mut group, |group, step| group.machine.topics_changed(&resolved, step))
+            self.step(&mut group, |group, step| {
+                if !group.follow_topics(step) {
+                    group.machine.topics_changed(&resolved, step);
+                    group.follow_subscription(step);
+                }
+            })
         });
         while !is_busy && let Some(work) = queue.pop_front() {
             is_busy = self.step(&mut group, |group, step| work(Ok((group, step))));
@@ -101,11 +107,10 @@ impl Scheduler {
 
     /// Runs one step. Starts to store its changes, or replies at once if it has none. Returns whether it has changes.
     fn step(&mut self, group: &mut Group, run: impl FnOnce(&mut Group, &mut Step<'_>)) -> bool {
-        let mut step = group.begin_step(&mut self.context);
+        let (mut step, members) = (group.begin_step(&mut self.context), group.machine.member_count());
         run(group, &mut step);
-        let mut outcome = step.outcome;
-        group.finish_step(&mut outcome, &mut self.context.share);
-        let Outcome { earlier_write, changes, replies, .. } = outcome;
+        group.finish_step(&mut step, members);
+        let Outcome { earlier_write, changes, replies, .. } = step.outcome;
         if changes.is_empty() {
             replies.into_iter().for_each(|reply| reply(Ok(())));
             return false;
@@ -140,6 +145,9 @@ impl Scheduler {
         match stored.map_err(GroupError::from).and_then(|stored| self.build(id, stored)) {
             Ok(group) => {
                 if let Some(entry) = self.table.lock(id).get_mut(id) {
+                    if group.must_follow(&self.table.parts.catalog.topics()) {
+                        entry.topic_change.get_or_insert_default();
+                    }
                     (entry.group, entry.is_busy) = (Some(group), false);
                 }
                 self.visit(id);
@@ -234,7 +242,14 @@ impl Scheduler {
     /// Builds a group from its rows, if it has any, and counts its memory.
     fn build(&mut self, id: &Arc<str>, stored: Option<StoredGroup>) -> Result<Box<Group>, GroupError> {
         let mut group = restore(id.clone(), stored.as_ref(), &self.context.settings, self.context.now())?;
+        if let Some(stored) = stored.filter(|_| !group.is_share_group()) {
+            let (row, interests) = split_interests(&stored.row)?;
+            (group.row, group.interests) = (Some(row).filter(|it| !is_bare(it)), interests);
+        }
+        group.newest_log = self.table.parts.catalog.topics().newest_log();
+        group.adopt_noted_readers(&self.table.parts);
         group.count_memory(&mut self.context.share);
+        group.count_interests(&mut self.context.share);
         Ok(Box::new(group))
     }
 
@@ -301,7 +316,7 @@ fn restore(
             GroupKind::Consumer => Box::new(consumer_group::restore(stored, settings, now)?),
         },
     };
-    Ok(Group::new(id, machine, stored.is_some()))
+    Ok(Group::new(id, machine, stored.is_some_and(|it| !is_bare(&it.row))))
 }
 
 /// The topics that the stored members of a group read. Any broker of a cluster can tell.

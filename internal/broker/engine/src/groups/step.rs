@@ -22,7 +22,7 @@ use super::{
     patterns::{Resolved, SubscribedPattern},
     settings::GroupSettings,
 };
-use crate::Topics;
+use crate::{Topics, fetch_positions::Fetcher};
 
 /// Takes the answer to a request. The receiver may be gone.
 pub(super) type Requester<T> = oneshot::Sender<Result<T, GroupError>>;
@@ -71,6 +71,11 @@ pub(super) trait StateMachine: Any + Send {
 
     fn may_fetch_offsets(&self, claim: &FetchClaim) -> Result<(), GroupError>;
 
+    /// Whether a member that commits offsets has this client id and address.
+    fn has_client(&self, _: Fetcher) -> bool {
+        false
+    }
+
     /// Marks the group as dead. Fails if it has members.
     fn delete(&mut self) -> Result<(), GroupError>;
 
@@ -118,10 +123,6 @@ pub(super) enum Event {
     Adopted,
     /// The check for expired offsets has ended.
     Swept,
-    /// The readers of deleted topics have been moved, or a part of that has failed.
-    Restarted {
-        is_complete: bool,
-    },
 }
 
 pub(super) struct Step<'a> {
@@ -146,6 +147,8 @@ pub(super) struct Outcome {
     pub(super) growth: usize,
     /// How many joins the step answers.
     pub(super) joins: usize,
+    /// Whether the broker has removed the members. They will join again, so the group keeps its interests.
+    pub(super) keeps_interests: bool,
 }
 
 /// The state that the steps of all groups share. Only the owner uses it.

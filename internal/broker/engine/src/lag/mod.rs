@@ -24,7 +24,7 @@ pub use self::{
 };
 use crate::{
     Broker,
-    groups::{GroupDescription, GroupError, GroupOverview, Groups},
+    groups::{GroupDescription, GroupError, GroupOverview, Groups, is_visible},
 };
 
 /// The state of a group with members, if its coordinator has not reported it.
@@ -139,13 +139,15 @@ async fn first_stored(
     broker: &Broker,
     mut bytes_left: usize,
 ) -> Result<(Vec<GroupListing>, bool), GroupError> {
-    let mut first = Vec::<GroupListing>::new();
+    let (store, mut first, mut last) = (broker.storage().groups(), Vec::new(), None::<Arc<str>>);
     loop {
-        let page = broker.storage().groups().list_groups(first.last().map(|it| &*it.id), GROUP_PAGE).await?;
-        if page.is_empty() {
-            return Ok((first, false));
-        }
+        let page = store.list_groups(last.as_deref(), GROUP_PAGE).await?;
+        let Some(end) = page.last() else { return Ok((first, false)) };
+        last = Some(end.id.clone());
         for group in page {
+            if !is_visible(store, &group).await? {
+                continue;
+            }
             let Some(rest) = bytes_left.checked_sub(group_bytes(&group.id, &group.protocol_type)) else {
                 return Ok((first, true));
             };

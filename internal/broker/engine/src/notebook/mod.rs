@@ -21,12 +21,14 @@ pub use self::offline::note_offline_deletion;
 use self::pages::NOTE;
 pub(crate) use self::{
     notes::Notes,
-    pages::{Basis, Change, Deletion, GroupKey, Loss, LossCause, Pages, PairKey, Reader, Tracked},
+    pages::{Basis, Change, Deletion, GroupKey, Loss, LossCause, Pages, PairKey, Tracked},
 };
 use crate::Ownership;
 
 /// While the store fails, further changes stay only in memory.
 const PENDING_MAX: usize = 10_000;
+/// The note that keeps the last text that the broker could not read.
+const UNREADABLE_NOTE: &str = "consumers.unreadable";
 
 pub(crate) struct Notebook {
     pub(crate) notes: Notes,
@@ -35,16 +37,22 @@ pub(crate) struct Notebook {
     pending: Mutex<Vec<Change>>,
     /// The version of the settings at which the pages were read. It is held while the store is used.
     version: tokio::sync::Mutex<Option<u64>>,
+    /// The error of an unreadable text, until it is reported.
+    damage: Mutex<Option<String>>,
 }
 
 impl Notebook {
     pub(crate) fn new(storage: Arc<dyn Storage>, ownership: Arc<Ownership>) -> Self {
-        let (pages, pending, version) = Default::default();
-        Self { notes: Notes { storage, ownership }, pages, pending, version }
+        let (pages, pending, version, damage) = Default::default();
+        Self { notes: Notes { storage, ownership }, pages, pending, version, damage }
     }
 
     pub(crate) fn pages(&self) -> MutexGuard<'_, Pages> {
         self.pages.lock()
+    }
+
+    pub(crate) fn take_damage(&self) -> Option<String> {
+        self.damage.lock().take()
     }
 
     pub(crate) fn change(&self, change: Change) {
@@ -57,27 +65,34 @@ impl Notebook {
 
     /// Stores the pending changes, and reads those of other brokers. If it is dropped, a later call may count a loss twice.
     pub(crate) async fn synchronize(&self) -> Result<(), StateStoreError> {
-        self.synchronize_to(self.notes.ownership.view().versions.settings).await
-    }
-
-    /// The same, and it also reads the changes that the broker's view of the cluster does not show yet.
-    pub(crate) async fn catch_up(&self) -> Result<(), StateStoreError> {
-        self.synchronize_to(self.notes.ownership.peers().versions().await?.settings).await
-    }
-
-    async fn synchronize_to(&self, current: u64) -> Result<(), StateStoreError> {
+        let current = self.notes.ownership.view().versions.settings;
         let mut version = self.version.lock().await;
         let changes = self.pending.lock().clone();
         if changes.is_empty() && *version == Some(current) {
             return Ok(());
         }
-        let mut stored = Pages::default();
-        let change = |text: Option<&str>| {
-            stored = Pages::read(text);
-            changes.iter().for_each(|it| stored.apply(it));
-            serde_json::to_string(&stored).ok().filter(|_| !changes.is_empty())
-        };
-        self.notes.update(NOTE, change).await?;
+        let (mut stored, mut saved) = (Pages::default(), None::<String>);
+        loop {
+            let mut unreadable = None;
+            let change = |text: Option<&str>| {
+                stored = match Pages::read(text.filter(|it| Some(*it) != saved.as_deref())) {
+                    Ok(pages) => pages,
+                    Err(error) => {
+                        unreadable = text.map(|it| (it.to_owned(), error));
+                        return None;
+                    }
+                };
+                changes.iter().for_each(|it| stored.apply(it));
+                serde_json::to_string(&stored).ok().filter(|_| !changes.is_empty() || saved.is_some())
+            };
+            self.notes.update(NOTE, change).await?;
+            let Some((text, error)) = unreadable else { break };
+            let why =
+                format!("earlier losses are unknown, and the note {UNREADABLE_NOTE} keeps the text: {error}");
+            *self.damage.lock() = Some(why);
+            self.notes.update(UNREADABLE_NOTE, |_| Some(text.clone())).await?;
+            saved = Some(text);
+        }
         let mut pending = self.pending.lock();
         pending.drain(..changes.len());
         pending.iter().for_each(|it| stored.apply(it));

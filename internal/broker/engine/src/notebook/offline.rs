@@ -1,16 +1,16 @@
-//! Notes a deletion of topics while no broker runs. The next start then treats their groups as after any other deletion.
+//! Notes a deletion of topics while no broker runs. The next start then reports the losses of their groups.
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use ottla_health::shortened;
 use ottla_lean::boxed;
 use ottla_records::TimestampMs;
 use ottla_storage::{
-    GroupKind, GroupStore, NOTE_SETTING, ORDER_TOPIC, SettingStore, StateStoreError, StoredSettings,
-    TopicRow, note_owner,
+    GroupStore, NOTE_SETTING, ORDER_TOPIC, SettingStore, StateStoreError, StoredSettings, TopicRow,
+    note_owner,
 };
 
-use super::pages::{Change, Deletion, Loss, LossCause, NOTE, Pages, Reader};
+use super::pages::{Change, Deletion, Loss, LossCause, NOTE, Pages};
 use crate::internal::MARK_PREFIX;
 
 /// How many groups are listed at a time. An id can have 32 KiB.
@@ -26,7 +26,8 @@ pub async fn note_offline_deletion(
 ) -> Result<(), StateStoreError> {
     let (owner, at) = (note_owner(NOTE), now.0);
     let stored = settings.load_settings().await?.remove(&owner).and_then(|mut it| it.remove(NOTE_SETTING));
-    let mut pages = Pages::read(stored.as_deref());
+    // The next start keeps and reports an unreadable note.
+    let Ok(mut pages) = Pages::read(stored.as_deref()) else { return Ok(()) };
     for topic in doomed.iter().filter(|it| !it.settings.contains_key(ORDER_TOPIC)) {
         pages.apply(&Change::DeletedTopic(Deletion {
             name: topic.name.clone(),
@@ -37,28 +38,17 @@ pub async fn note_offline_deletion(
             is_restored: false,
         }));
     }
-    let mut last = None::<Arc<str>>;
-    loop {
-        let page = groups.list_groups(last.as_deref(), GROUP_PAGE).await?;
-        let Some(end) = page.last() else { break };
-        last = Some(end.id.clone());
-        for group in page.iter().filter(|it| !it.id.starts_with(MARK_PREFIX)) {
-            let is_queue = group.kind == Some(GroupKind::Share);
-            let read: HashSet<_> = if is_queue {
-                groups.shares(&group.id, None).await?.iter().map(|it| it.key.partition.topic).collect()
-            } else {
-                groups.offset_topics(Some(&group.id)).await?.iter().map(|it| it.id).collect()
-            };
-            for topic in doomed.iter().filter(|it| read.contains(&it.id)) {
-                let (name, topic_id) = (topic.name.clone(), topic.id.0);
-                if group.has_members && !is_queue {
-                    let reader = Reader { group: group.id.to_string(), topic: name.clone(), topic_id, at };
-                    pages.apply(&Change::AddReader(reader));
-                }
+    for topic in doomed {
+        let mut last = None::<Arc<str>>;
+        loop {
+            let page = groups.groups_of_topic(topic.id, last.as_deref(), GROUP_PAGE).await?;
+            let Some(end) = page.last() else { break };
+            last = Some(end.id.clone());
+            for group in page.iter().filter(|it| !it.id.starts_with(MARK_PREFIX)) {
                 let loss = Loss {
                     group: Some(shortened(&group.id).into()),
-                    topic: name,
-                    topic_id,
+                    topic: topic.name.clone(),
+                    topic_id: topic.id.0,
                     cause: LossCause::DeletedTopic,
                     records: 0,
                     is_partial: true,

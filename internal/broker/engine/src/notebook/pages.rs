@@ -16,8 +16,6 @@ const LOSSES_MAX: usize = 300;
 const ENTRIES_MAX: usize = 1000;
 const LOG_STARTS_MAX: usize = 10_000;
 const DELETED_TOPICS_MAX: usize = 200;
-/// The most bytes in the names of all readers. The id of a group can have 32 KiB.
-const READER_BYTES_MAX: usize = 128 << 10;
 /// A loss is remembered for this long, so that the next one of a stopped group is no news.
 const LOSS_MEMORY_MS: i64 = 8 * DAY_MS;
 
@@ -36,7 +34,7 @@ pub(crate) struct Pages {
     pub(crate) habits: BTreeMap<PairKey, Habit>,
     /// The topics that a backup still has. The latest deletion comes last.
     pub(crate) deleted_topics: Vec<Deletion>,
-    /// The latest deletion comes last.
+    /// Only release 0.6 adds them. A group takes its entries over when it is loaded.
     pub(crate) readers: Vec<Reader>,
 }
 
@@ -147,8 +145,6 @@ pub(crate) enum Change {
     Habit(PairKey, Option<Habit>),
     DeletedTopic(Deletion),
     Restored(TopicId),
-    AddReader(Reader),
-    RemoveReader(Reader),
 }
 
 impl GroupKey {
@@ -202,15 +198,17 @@ impl Pages {
         self.losses.is_empty() && self.counted.is_empty()
     }
 
-    /// A later version may have written something else. The worst result is that the operator hears of a fault again.
-    pub(super) fn read(text: Option<&str>) -> Self {
-        text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
+    pub(super) fn read(text: Option<&str>) -> serde_json::Result<Self> {
+        text.map_or_else(|| Ok(Self::default()), serde_json::from_str)
     }
 
     pub(super) fn apply(&mut self, change: &Change) {
         match change {
             Change::Lost(loss, committed_at) => self.add_loss(loss.clone(), *committed_at),
-            Change::Age(now) => self.retain_losses(&|it| !it.is_forgotten(*now)),
+            Change::Age(now) => {
+                self.retain_losses(&|it| !it.is_forgotten(*now));
+                self.readers.retain(|it| !it.is_forgotten(*now));
+            }
             Change::Survived(topic) => {
                 self.retain_losses(&|it| it.cause != LossCause::DeletedTopic || it.topic_id != topic.0)
             }
@@ -229,22 +227,7 @@ impl Pages {
                     |it: &&mut Loss| it.cause == LossCause::DeletedTopic && it.topic_id == topic.0;
                 self.losses.iter_mut().filter(is_undone).for_each(|it| it.cause = LossCause::RestoredTopic);
             }
-            Change::AddReader(reader) => self.add_reader(reader),
-            Change::RemoveReader(reader) => self.readers.retain(|it| it != reader),
         }
-    }
-
-    fn add_reader(&mut self, reader: &Reader) {
-        self.readers.retain(|it| {
-            (&it.group, &it.topic) != (&reader.group, &reader.topic) && !it.is_forgotten(reader.at)
-        });
-        push(&mut self.readers, reader.clone(), ENTRIES_MAX);
-        let mut bytes = 0;
-        let last_excess = self.readers.iter().rposition(|it| {
-            bytes += it.group.len() + it.topic.len();
-            bytes > READER_BYTES_MAX
-        });
-        self.readers.drain(..last_excess.map_or(0, |at| at + 1));
     }
 
     fn add_loss(&mut self, mut loss: Loss, committed_at: i64) {
@@ -308,21 +291,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_readers_of_deleted_topics_are_bounded_and_the_latest_stay() {
-        for (name_len, kept) in [(10, ENTRIES_MAX), (32_000, 4)] {
-            let mut pages = Pages::default();
-            for at in 0..1100 {
-                let group = format!("{at:name_len$}");
-                let reader = Reader { group, topic: "t".into(), topic_id: [1; 16], at };
-                pages.apply(&Change::AddReader(reader));
-            }
-            assert_eq!((pages.readers.len(), pages.readers[kept - 1].at), (kept, 1099));
-        }
-    }
-
-    #[test]
     fn a_pause_that_version_0_6_has_stored_is_usual_once_it_recurs() {
-        let pages = Pages::read(Some(r#"{"habits": {"7": {"pause_ms": 600000, "returned_at": 0}}}"#));
+        let pages =
+            Pages::read(Some(r#"{"habits": {"7": {"pause_ms": 600000, "returned_at": 0}}}"#)).unwrap();
         let habit = pages.habits[&PairKey(7)];
         assert_eq!(habit.usual_ms(), None);
         assert_eq!(Habit::after_return(Some(habit), 700_000, DAY_MS).usual_ms(), Some(600_000));

@@ -15,6 +15,7 @@ use super::{
     format::{self, GroupMetadata},
     published::{Published, STEP_BYTES, STEP_RECORDS},
 };
+use crate::groups::is_visible;
 
 /// How many groups or offsets one call of the store returns.
 const PAGE: usize = 250;
@@ -59,7 +60,9 @@ impl Scan<'_> {
             let Some(end) = page.last() else { break };
             last = Some(end.id.clone());
             for group in page {
-                if group.kind != Some(GroupKind::Share) {
+                if group.kind != Some(GroupKind::Share)
+                    && is_visible(self.topic.env.storage.groups(), &group).await?
+                {
                     // Burrow 1.2 ignores the owner of a partition whose offset it does not know yet.
                     self.compare_offsets(&group.id).await?;
                     self.compare_group(&group).await?;

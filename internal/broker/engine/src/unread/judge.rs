@@ -107,7 +107,7 @@ impl Reviewer<'_> {
             records: observed.iter().map(|it| it.look.lag()).fold(0, i64::saturating_add),
             is_partial: !topic.partitions.iter().all(|log| env.ownership.leads(log)),
             waited_ms,
-            risk: risk.filter(|it| !has_lost || matches!(it, Risk::Expiry { .. })),
+            risk: risk.filter(|_| !has_lost),
             excuse: self.excuse(&observed, habit, runs, now).filter(|_| !has_lost),
         }))
     }
@@ -167,24 +167,20 @@ impl Reviewer<'_> {
                 && settings.tiering.is_none()
                 && !settings.waits_for_queues)
                 .then_some(0),
-            offsets_ms: (!is_queue && !group.has_members)
-                .then(|| ms(self.broker.settings().offsets_retention)),
         }
     }
 
     fn risk(&self, it: &Observed<'_>, limits: Limits, habit: Option<Habit>, pass: &Pass) -> Option<Risk> {
-        let (wall, Observed { place, bounds, tracked, look, .. }) = (self.broker.clock().wall().0, it);
+        let Observed { place, bounds, tracked, look, .. } = it;
         if look.lag() == 0 {
             return None;
         }
         let (size, offsets) =
             (place.log().size(), bounds.high_watermark.0.abs_diff(bounds.log_start.0).max(1));
-        let committed_at = if let Stand::Committed { at, .. } = place.stand { at.0 } else { wall };
         let backlog = Backlog {
             age_ms: self.age_ms(tracked.timestamp),
             least_age_ms: tracked.least_age_ms,
             bytes: (u128::from(size) * look.lag() as u128 / u128::from(offsets)) as u64,
-            since_commit_ms: wall.saturating_sub(committed_at),
         };
         let disk_bytes = limits.disk_bytes.filter(|_| pass.crowding.contains(&place.topic.id)).map(|_| size);
         Limits { disk_bytes, ..limits }.risk(&tracked.wait, *look, backlog, habit, self.patience_ms)

@@ -419,9 +419,10 @@ pub static BROKER: &[Setting] = &[
         .valid(Valid::AtLeast(1))
         .doc("The interval between checks for expired offsets, in milliseconds."),
     broker("offsets.retention.minutes", Kind::Int, "10080").valid(Valid::AtLeast(1)).doc(
-        "How long unused offsets are kept, in minutes (KIP-211). For a group without members, the time \
-         starts when the last member leaves. In a group with members, the offsets of a topic that no \
-         member subscribes to expire this long after their commit.",
+        "How long unused offsets are kept, in minutes (KIP-211). They stay while records wait for their group. \
+         Unless you set this, they also stay afterwards, in up to 1,000 groups per broker. For a group without members, the time \
+         starts when the last member leaves. In a group with members, the time of a topic that no \
+         member subscribes to starts with its commit.",
     ),
     broker("producer.id.expiration.ms", Kind::Int, "86400000").valid(Valid::AtLeast(1)).dynamic().doc(
         "How long the broker remembers the last batches of an idempotent producer that has stopped \

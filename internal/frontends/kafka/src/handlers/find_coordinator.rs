@@ -79,6 +79,9 @@ fn find(context: &Context, placement: &Placement, call: Call, key_type: i8, key:
         // librdkafka shows only the message.
         return refused(error_code, if key_type == GROUP { "group authorization failed" } else { DENIED });
     }
+    if key_type == GROUP {
+        context.note_coordinator_request(key);
+    }
     let missing = match key_type {
         GROUP | TRANSACTION => {
             let Some(Reachable { node_id, host, port, .. }) = placement.coordinator(key).cloned() else {

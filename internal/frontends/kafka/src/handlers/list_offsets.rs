@@ -11,7 +11,7 @@
 //!
 //! Version 0 gets a list of offsets: the starts of the newest segments that are not newer than the time. From
 //! version 4 on, an offset comes with its leader epoch (KIP-320). For consumers of committed records, the log ends at
-//! the last stable offset.
+//! the last stable offset. A consumer that [resets after lost records](ottla_engine::positions) gets the log start for -1.
 
 use std::sync::Arc;
 
@@ -56,9 +56,16 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index)));
     let (times, followed) = (count(named.clone()), FollowedLogs::in_zone(&context, named).await);
+    let (consumer, watch) = (context.consumer(), context.broker().env().consumer_watch());
     let mut answers = Vec::with_capacity(request.topics.len());
     let look_up = async |log: Option<&Arc<dyn Log>>, asked: &ListOffsetsPartition| {
-        let index = asked.partition_index;
+        let (index, now) = (asked.partition_index, context.broker().clock().monotonic());
+        let is_reset =
+            asked.timestamp == LATEST && log.is_some_and(|log| watch.note_latest(consumer, log.id(), now));
+        let asked = &ListOffsetsPartition {
+            timestamp: if is_reset { EARLIEST } else { asked.timestamp },
+            ..asked.clone()
+        };
         match call.version {
             0 => respond_with_list(index, list(&context, &followed, log, asked).await),
             _ => respond(
@@ -99,6 +106,7 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
             }
             // Some clients compare their offset with the start, and skip without a fetch.
             if let Some(log) = log.filter(|_| partition.timestamp == EARLIEST) {
+                watch.note_earliest(consumer, log.id(), context.broker().clock().monotonic());
                 count_losses_first(context.broker(), log).await;
             }
             let is_repeated = times.get(&(&*asked.name, index)).is_some_and(|times| *times > 1);

@@ -7,6 +7,8 @@
 //! Kafka still supports this old habit. With `require_stable`, a partition gets UNSTABLE_OFFSET_COMMIT while an
 //! open transaction has an offset for it (KIP-447).
 //!
+//! A requested partition without a commit gets the group's [position](ottla_engine::positions), if it has one.
+//!
 //! Offsets come with the metadata that clients stored with them. To keep responses in proportion to requests,
 //! each partition is answered once, and the size of a response is limited.
 
@@ -29,12 +31,12 @@ use ottla_protocol::{
         OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
     },
 };
-use ottla_records::{PartitionIndex, TopicId};
+use ottla_records::{Offset, PartitionIndex, TopicId};
 use ottla_storage::{OffsetKey, OffsetRow};
 
 use super::groups::code;
 use crate::{
-    context::{Call, Context},
+    context::{Call, Context, lacks_partitions},
     memory::ResponseMemory,
     reply::{Frame, Reply, frame},
 };
@@ -165,52 +167,85 @@ impl Fetch {
         claim: Option<FetchClaim>,
         asked: Vec<OffsetFetchRequestTopics>,
     ) -> Result<(), Failed> {
-        let mut positions = HashMap::new();
+        let lacks = |topics: &Topics, it: &OffsetFetchRequestTopics| {
+            let id = (self.call.version >= BY_ID_FROM).then_some(it.topic_id);
+            lacks_partitions(topics, &it.name, id, it.partition_indexes.iter().copied())
+        };
+        // Another broker may have shown the client a new partition.
+        self.context
+            .broker()
+            .controller()
+            .look_for_topics(|topics| asked.iter().any(|it| lacks(topics, it)))
+            .await;
+        let mut places = HashMap::new();
         let topics = self.context.broker().topics();
         for topic in asked {
             let position = group.topics.len();
-            group.topics.push(self.unfilled(&topics, topic, position, &mut positions));
+            group.topics.push(self.unfilled(&topics, topic, position, &mut places));
         }
         for (topic, partition) in
-            self.unstable(&group.group_id).await?.iter().filter_map(|key| positions.remove(key))
+            self.unstable(&group.group_id).await?.iter().filter_map(|key| places.remove(key))
         {
             group.topics[topic].partitions[partition].error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT;
         }
-        let mut keys: Vec<OffsetKey> = positions.keys().copied().collect();
+        let mut keys: Vec<OffsetKey> = places.keys().copied().collect();
         // A store reads fastest if the keys are sorted by topic.
         keys.lean_sort();
-        let mut rest = keys.as_slice();
+        let (mut rest, mut commits) = (keys.as_slice(), Vec::new());
         loop {
             let (page, behind) = rest.split_at(rest.len().min(PAGE));
             let rows =
                 self.context.groups.fetch_offsets(&group.group_id, claim.clone(), page.to_vec()).await?;
             for row in rows {
                 self.count(&row)?;
-                if let Some((topic, partition)) = positions.remove(&row.key) {
+                commits.extend((row.offset.0 >= 0).then_some((row.key, row.offset)));
+                if let Some(&(topic, partition)) = places.get(&row.key) {
                     group.topics[topic].partitions[partition] = committed(row);
                 }
             }
             if behind.is_empty() {
-                note_start(
-                    self.context.broker(),
-                    &group.group_id,
-                    self.context.fetcher(),
-                    positions.into_keys(),
-                );
-                return Ok(());
+                break;
             }
             rest = behind;
         }
+        keys.retain(|key| commits.binary_search_by_key(key, |it| it.0).is_err());
+        for (key, offset) in self.starts(&group.group_id, keys, commits).await? {
+            if let Some(&(topic, partition)) = places.get(&key) {
+                group.topics[topic].partitions[partition] = uncommitted(key, offset);
+            }
+        }
+        Ok(())
     }
 
-    /// Creates a topic of the response without committed offsets. `positions` records where the offset of each
+    /// The offsets at which the client must start in the `uncommitted` partitions, and instead of `commits` whose records are gone.
+    async fn starts(
+        &self,
+        group: &str,
+        uncommitted: Vec<OffsetKey>,
+        commits: Vec<(OffsetKey, Offset)>,
+    ) -> Result<Vec<(OffsetKey, Offset)>, GroupError> {
+        let (context, mut starts) = (&self.context, Vec::new());
+        if !uncommitted.is_empty() {
+            note_start(context.broker(), group, context.fetcher(), uncommitted.iter().copied());
+            starts = context
+                .groups
+                .fetch_positions(group, context.consumer(), uncommitted, !commits.is_empty())
+                .await?;
+        }
+        if !commits.is_empty() && context.compares_commit_with_bounds() {
+            starts.extend(context.groups.raise_commits(group, context.consumer(), commits).await?);
+        }
+        Ok(starts)
+    }
+
+    /// Creates a topic of the response without committed offsets. `places` records where the offset of each
     /// partition belongs.
     fn unfilled(
         &self,
         topics: &Topics,
         asked: OffsetFetchRequestTopics,
         position: usize,
-        positions: &mut HashMap<OffsetKey, (usize, usize)>,
+        places: &mut HashMap<OffsetKey, (usize, usize)>,
     ) -> OffsetFetchResponseTopics {
         let by_id = self.call.version >= BY_ID_FROM;
         let check = |name: &str| self.context.check(Operation::Describe, ResourceKind::Topic, name);
@@ -230,7 +265,7 @@ impl Fetch {
         let mut partitions: Vec<OffsetFetchResponsePartitions> = Vec::new();
         for index in asked.partition_indexes {
             if let Some(topic) = topic {
-                match positions.entry(OffsetKey { topic: topic.id, partition: PartitionIndex(index) }) {
+                match places.entry(OffsetKey { topic: topic.id, partition: PartitionIndex(index) }) {
                     Entry::Occupied(_) => continue,
                     Entry::Vacant(entry) => drop(entry.insert((position, partitions.len()))),
                 }
@@ -346,6 +381,13 @@ fn unfetched(asked: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
 
 fn without_offset(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions { partition_index, committed_offset: -1, error_code, ..Default::default() }
+}
+
+fn uncommitted(key: OffsetKey, offset: Offset) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions {
+        committed_offset: offset.0,
+        ..without_offset(key.partition.0, ErrorCode::NONE)
+    }
 }
 
 fn committed(row: OffsetRow) -> OffsetFetchResponsePartitions {

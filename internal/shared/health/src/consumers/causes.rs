@@ -44,7 +44,7 @@ pub static RECORDS_AT_RISK: Cause = Cause {
     code: "records-at-risk",
     severity: Severity::Warning,
     what: "A group or a queue will soon lose records that it has not read.",
-    why: "Retention, the disk limit and the expiry of offsets do not wait for consumers.",
+    why: "Retention and the disk limit do not wait for consumers.",
     fix: "Let the consumers catch up, raise the limit, or name the group in the topic's retention.wait.for.groups. \
           This shows the lag:",
     command: DESCRIBE,
@@ -54,7 +54,7 @@ pub static RECORDS_LOST: Cause = Cause {
     code: "records-lost",
     severity: Severity::Warning,
     what: "Records were deleted or skipped before they were read.",
-    why: "The group does not get them any more. Where it has no valid offset, auto.offset.reset=latest skips all records.",
+    why: "The group does not get them any more.",
     fix: "Raise the limit that has deleted them, or name the group in the topic's retention.wait.for.groups. A backup \
           may still have them. To read skipped records, reset the offsets that the broker's log names. This shows what remains:",
     command: DESCRIBE,
@@ -72,10 +72,10 @@ pub static EARLIER_LOSSES: Cause = Cause {
 pub static OFFSETS_EXPIRED: Cause = Cause {
     code: "offsets-expired",
     severity: Severity::Warning,
-    what: "The offsets of a stopped group have expired, while records waited.",
+    what: "The broker has dropped the offsets of a stopped group while records waited, because too many groups have stopped.",
     why: "With auto.offset.reset=latest, its consumers will skip these records. With earliest, they will repeat older ones.",
     fix: "Before you start the consumers, set the offsets with `ottla group reset-offsets`. The broker's log has the old \
-          ones. To keep offsets for longer, raise offsets.retention.minutes.",
+          ones. Delete the groups that nobody needs.",
     command: None,
     ends_after: AFTER_LOSS,
 };

@@ -11,8 +11,6 @@ pub struct Limits {
     pub retention_bytes: Option<u64>,
     /// The size of the partition, if the disk is near its limit and will take from this topic.
     pub disk_bytes: Option<u64>,
-    /// How long the offsets stay, if the group has no members.
-    pub offsets_ms: Option<i64>,
 }
 
 /// The unread records of a group in a partition.
@@ -23,7 +21,6 @@ pub struct Backlog {
     /// The least such age since the group last kept up. A group that reads too slowly lets it grow, although its lag falls.
     pub least_age_ms: Option<i64>,
     pub bytes: u64,
-    pub since_commit_ms: i64,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -31,14 +28,12 @@ pub enum Risk {
     DiskLimit,
     Size,
     Age { left_ms: i64 },
-    Expiry { left_ms: i64 },
 }
 
 impl Limits {
     /// How long a group must lose ground before its records can be at risk.
     pub fn patience_ms(&self, patience_ms: i64) -> i64 {
-        let times = self.retention_ms.into_iter().chain(self.offsets_ms);
-        times.map(|it| it / 4).fold(patience_ms.min(MINUTE), i64::min)
+        self.retention_ms.map_or(MINUTE, |it| it / 4).min(patience_ms).min(MINUTE)
     }
 
     pub fn risk(
@@ -57,16 +52,13 @@ impl Limits {
             .is_some_and(|(age, least)| age.saturating_sub(least) >= patience_ms);
         let usual_ms = Habit::tolerance_ms(habit, 0);
         let returns_in_time = |limit_ms: i64| wait.age_ms(look.at) < usual_ms && usual_ms < limit_ms;
-        let left = |limit_ms: Option<i64>, used_ms: Option<i64>| {
-            let (limit_ms, used_ms) = limit_ms.filter(|it| !returns_in_time(*it)).zip(used_ms)?;
-            (used_ms >= limit_ms / 4 * 3).then_some(limit_ms.saturating_sub(used_ms))
-        };
+        let by_age = self.retention_ms.filter(|it| !returns_in_time(*it)).zip(backlog.age_ms);
+        let by_age = by_age.filter(|(limit_ms, age_ms)| *age_ms >= limit_ms / 4 * 3);
         let is_filled = |limit: Option<u64>| limit.is_some_and(|it| backlog.bytes >= it / 4 * 3);
         let risks = [
             is_filled(self.disk_bytes).then_some(Risk::DiskLimit),
             is_filled(self.retention_bytes).then_some(Risk::Size),
-            left(self.retention_ms, backlog.age_ms).map(|left_ms| Risk::Age { left_ms }),
-            left(self.offsets_ms, Some(backlog.since_commit_ms)).map(|left_ms| Risk::Expiry { left_ms }),
+            by_age.map(|(limit_ms, age_ms)| Risk::Age { left_ms: limit_ms.saturating_sub(age_ms) }),
         ];
         risks.into_iter().flatten().find(|it| loses_ground || (is_aging && matches!(it, Risk::Age { .. })))
     }
@@ -82,7 +74,6 @@ impl fmt::Display for Risk {
             Self::DiskLimit => f.write_str("the disk is near log.retention.disk.percent"),
             Self::Size => f.write_str("they fill most of retention.bytes"),
             Self::Age { left_ms } => write!(f, "retention.ms can delete the oldest {}", when(left_ms)),
-            Self::Expiry { left_ms } => write!(f, "the group's offsets can expire {}", when(left_ms)),
         }
     }
 }
@@ -98,8 +89,7 @@ mod tests {
         let mut wait = Wait::new(first, 0);
         wait.observe(look, 5 * MINUTE);
         let age_ms = Some(look.at);
-        let backlog =
-            Backlog { age_ms, least_age_ms: age_ms, bytes: look.lag() as u64, since_commit_ms: look.at };
+        let backlog = Backlog { age_ms, least_age_ms: age_ms, bytes: look.lag() as u64 };
         limits.risk(&wait, look, backlog, habit, 5 * MINUTE)
     }
 
@@ -109,11 +99,6 @@ mod tests {
         assert_eq!(
             [17, 18].map(|it| risk(by_age, it, 0, None)),
             [None, Some(Risk::Age { left_ms: 6 * HOUR })]
-        );
-        let by_expiry = Limits { offsets_ms: Some(DAY_MS), ..Limits::default() };
-        assert_eq!(
-            risk(by_expiry, 20, 0, None).unwrap().to_string(),
-            "the group's offsets can expire in 4 h"
         );
         let by_size = |bytes| risk(Limits { retention_bytes: Some(bytes), ..Limits::default() }, 1, 0, None);
         assert_eq!([1300, 1400].map(by_size), [Some(Risk::Size), None]);

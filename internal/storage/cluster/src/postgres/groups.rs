@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ottla_records::TimestampMs;
+use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StateStoreError,
     StoredGroup,
@@ -95,12 +95,35 @@ impl GroupStore for Postgres {
             first_after(after),
             limit(max),
         );
-        Ok(column(&self.read(query).await?, |row| GroupListing {
-            id: row.text(0).into(),
-            kind: row.get::<_, Option<&str>>(1).and_then(GroupKind::named),
-            protocol_type: row.text(2),
-            has_members: row.get(3),
-        }))
+        Ok(column(&self.read(query).await?, listing))
+    }
+
+    async fn groups_of_topic(
+        &self,
+        topic: TopicId,
+        after: Option<&str>,
+        max: usize,
+    ) -> Result<Vec<GroupListing>, StateStoreError> {
+        let query = sql!(
+            "SELECT id, kind, coalesce(protocol_type, ''), EXISTS (SELECT FROM member WHERE group_id = ids.id)
+             FROM (SELECT group_id FROM group_offset WHERE topic = $3 AND group_id >= $1
+                   UNION SELECT group_id FROM share JOIN consumer_group ON id = group_id WHERE topic = $3 AND group_id >= $1
+                   ORDER BY group_id LIMIT $2) ids(id)
+             LEFT JOIN consumer_group USING (id) ORDER BY id",
+            first_after(after),
+            limit(max),
+            topic.0.to_vec(),
+        );
+        Ok(column(&self.read(query).await?, listing))
+    }
+}
+
+fn listing(row: &Row) -> GroupListing {
+    GroupListing {
+        id: row.text(0).into(),
+        kind: row.get::<_, Option<&str>>(1).and_then(GroupKind::named),
+        protocol_type: row.text(2),
+        has_members: row.get(3),
     }
 }
 

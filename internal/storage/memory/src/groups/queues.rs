@@ -25,6 +25,10 @@ pub(super) struct Queues {
 }
 
 impl Queues {
+    pub(super) fn has_share(&self, group: &str, topic: TopicId) -> bool {
+        self.shares.keys().any(|it| *it.group == *group && it.partition.topic == topic)
+    }
+
     /// Whether each change that needs a version or records finds them.
     fn admits(&self, changes: &[QueueChange]) -> bool {
         let mut versions = SortedMap::new();

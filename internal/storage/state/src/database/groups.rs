@@ -6,11 +6,11 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use ottla_records::TimestampMs;
+use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     GroupChange, GroupKind, GroupListing, GroupRow, MemberRow, StoredGroup, changes_after_restore,
 };
-use rusqlite::{Connection, Row, params};
+use rusqlite::{Connection, Row, Rows, params};
 
 use super::{
     error::RequestError,
@@ -145,7 +145,30 @@ pub(super) fn list(
          EXISTS (SELECT 1 FROM group_members WHERE group_number = number) FROM groups",
         "ORDER BY id LIMIT ?2"
     )?;
-    let mut rows = select.query(params![after.unwrap_or_default(), limit(max)])?;
+    listings(select.query(params![after.unwrap_or_default(), limit(max)])?)
+}
+
+/// The same for the groups with offsets or shares in a topic. SQLite looks for the topic in the keys of each group.
+pub(super) fn list_of_topic(
+    db: &Connection,
+    topic: TopicId,
+    after: Option<&str>,
+    max: usize,
+) -> Result<Vec<GroupListing>, RequestError> {
+    let mut select = page_after!(
+        db,
+        after,
+        "SELECT id, kind, coalesce(protocol_type, ''),
+         EXISTS (SELECT 1 FROM group_members WHERE group_number = number) FROM groups",
+        "AND (EXISTS (SELECT 1 FROM group_offsets WHERE group_number = groups.number
+                      AND topic_number = (SELECT number FROM offset_topics WHERE offset_topics.id = ?3))
+              OR EXISTS (SELECT 1 FROM shares WHERE group_id = groups.id AND topic = ?3))
+         ORDER BY id LIMIT ?2"
+    )?;
+    listings(select.query(params![after.unwrap_or_default(), limit(max), topic.0])?)
+}
+
+fn listings(mut rows: Rows<'_>) -> Result<Vec<GroupListing>, RequestError> {
     let mut groups = Vec::new();
     while let Some(row) = rows.next()? {
         let (kind, protocol_type): (Option<String>, String) = (row.get(1)?, row.get(2)?);

@@ -110,6 +110,16 @@ impl GroupStore for StateDb {
         let after = after.map(str::to_owned);
         self.read(move |db| groups::list(db, after.as_deref(), max)).await
     }
+
+    async fn groups_of_topic(
+        &self,
+        topic: TopicId,
+        after: Option<&str>,
+        max: usize,
+    ) -> Result<Vec<GroupListing>, StateStoreError> {
+        let after = after.map(str::to_owned);
+        self.read(move |db| groups::list_of_topic(db, topic, after.as_deref(), max)).await
+    }
 }
 
 #[async_trait]

@@ -6,6 +6,7 @@ mod failures;
 mod members;
 mod offsets;
 mod order;
+mod positions;
 mod topics;
 
 use std::{sync::Arc, time::Duration};
@@ -61,6 +62,13 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Self {
         Self::with(BrokerSettings::default()).await
+    }
+
+    /// A broker whose operator has set `offsets.retention.minutes`, to Kafka's default.
+    async fn with_retention() -> Self {
+        let mut settings = BrokerSettings::default();
+        settings.apply("offsets.retention.minutes", "10080").unwrap();
+        Self::with(settings).await
     }
 
     async fn with(settings: BrokerSettings) -> Self {

@@ -167,7 +167,7 @@ fn now(fixture: &Fixture, partition: i32) -> OffsetRow {
 
 #[tokio::test]
 async fn a_group_without_members_expires_with_its_offsets() {
-    let fixture = Fixture::new().await;
+    let fixture = Fixture::with_retention().await;
     let member = joined(&fixture, "consumer", "orders").await;
     fixture.groups.commit(GROUP, claim(&member), vec![now(&fixture, 0)]).await.unwrap();
     fixture.groups.commit("simple", nobody(), vec![now(&fixture, 0)]).await.unwrap();
@@ -191,7 +191,7 @@ async fn a_group_without_members_expires_with_its_offsets() {
 
 #[tokio::test]
 async fn offsets_expire_by_the_time_that_passes_after_the_clock_was_set() {
-    let fixture = Fixture::new().await;
+    let fixture = Fixture::with_retention().await;
     fixture.groups.commit(GROUP, nobody(), vec![now(&fixture, 0)]).await.unwrap();
     fixture.clock.set_wall_by(100 * LONG.as_millis() as i64);
     crate::groups::expiry::sweep(&fixture.groups).await.unwrap();
@@ -205,7 +205,7 @@ async fn offsets_expire_by_the_time_that_passes_after_the_clock_was_set() {
 async fn offsets_from_before_a_correction_of_the_clock_survive_its_confirmation() {
     use crate::settings::{Brokers, SettingChange, SettingChanges};
 
-    let fixture = Fixture::new().await;
+    let fixture = Fixture::with_retention().await;
     fixture.groups.commit(GROUP, nobody(), vec![now(&fixture, 0)]).await.unwrap();
     fixture.clock.set_wall_by(500 * 86_400_000);
     for (seconds, cases) in [(1, 1), (fixture.broker.clock().wall().0 / 1000, 0)] {
@@ -224,7 +224,7 @@ async fn offsets_from_before_a_correction_of_the_clock_survive_its_confirmation(
 
 #[tokio::test]
 async fn offsets_of_unsubscribed_topics_expire() {
-    let fixture = Fixture::new().await;
+    let fixture = Fixture::with_retention().await;
     let clicks = fixture.create("clicks", 1).await;
     let other = OffsetRow {
         key: OffsetKey { topic: clicks.id, partition: PartitionIndex(0) },

@@ -3,7 +3,6 @@
 use consumer::Pattern;
 
 use super::*;
-use crate::groups::Restart;
 
 /// Sends heartbeats of the group's only member until it has this many partitions.
 async fn until_assigned(fixture: &Fixture, partitions: usize) {
@@ -68,68 +67,6 @@ async fn a_regular_expression_follows_created_and_deleted_topics() {
     until_assigned(&fixture, 2).await;
 }
 
-async fn delete_orders(fixture: &Fixture) {
-    let orders = fixture.broker.topics().named("orders").unwrap().id;
-    fixture.broker.controller().delete(orders).await.unwrap();
-}
-
-/// Creates `orders` again, and waits until the broker has dealt with the readers of the deleted topic.
-async fn create_orders_again(fixture: &Fixture) -> [Option<i64>; 2] {
-    fixture.create("orders", 2).await;
-    fixture.until(async || fixture.broker.env().notebook.pages().readers.is_empty().then_some(())).await;
-    [fixture.committed(0).await, fixture.committed(1).await]
-}
-
-#[tokio::test]
-async fn a_member_cannot_keep_its_position_in_a_topic_that_was_created_again() {
-    let mut fixture = Fixture::new().await;
-    let member = fixture.alone().await;
-    delete_orders(&fixture).await;
-    assert_eq!(create_orders_again(&fixture).await, [Some(0); 2]);
-    let refused = fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await;
-    assert!(matches!(refused, Err(GroupError::Classic(Refusal::UnknownMember))), "{refused:?}");
-
-    // The group goes back only once.
-    let member = fixture.alone().await;
-    fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 7)]).await.unwrap();
-    fixture.restart().await;
-    crate::groups::restarts::restart_readers(&fixture.groups).await.unwrap();
-    assert_eq!(fixture.committed(0).await, Some(7));
-}
-
-#[tokio::test]
-async fn a_member_of_kip_848_begins_a_topic_that_was_created_again_at_its_start() {
-    let fixture = Fixture::new().await;
-    fixture.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
-    delete_orders(&fixture).await;
-    assert_eq!(create_orders_again(&fixture).await, [Some(0); 2]);
-}
-
-#[tokio::test]
-async fn a_member_with_a_pattern_must_join_again_although_the_pattern_has_not_matched_the_new_topic() {
-    let fixture = Fixture::new().await;
-    let pattern = Some(fixture.groups.resolve(None, "none.*").await);
-    let elsewhere = Heartbeat { topics: Some(Vec::new()), pattern, ..heartbeat(0, true) };
-    fixture.groups.consumer_heartbeat(GROUP, None, elsewhere).await.unwrap();
-    let restarted = fixture.groups.restart_at(GROUP, vec![fixture.offset(0, 0)], Restart::NewTopic).await;
-    assert!(restarted.unwrap(), "the member stays");
-}
-
-#[tokio::test]
-async fn a_restarted_group_keeps_its_place_in_other_topics_without_a_commit() {
-    let fixture = Fixture::new().await;
-    let other = fixture.create("other", 2).await;
-    let keys = vec![other.offset_key(0), other.offset_key(1)];
-    let committed = OffsetRow { key: keys[1], topic_name: other.name.clone(), ..fixture.offset(0, 5) };
-    fixture.groups.commit_despite_members(GROUP, vec![committed]).await.unwrap();
-    let both = Heartbeat { topics: Some(vec!["orders".into(), "other".into()]), ..heartbeat(0, true) };
-    fixture.groups.consumer_heartbeat(GROUP, None, both).await.unwrap();
-    delete_orders(&fixture).await;
-    create_orders_again(&fixture).await;
-    let rows = fixture.groups.fetch_offsets(GROUP, None, keys).await.unwrap();
-    assert_eq!(Vec::from_iter(rows.iter().map(|it| it.offset.0)), [0, 5]);
-}
-
 #[tokio::test]
 async fn a_deletion_without_a_broker_notes_the_groups_of_the_topic() {
     let fixture = Fixture::new().await;
@@ -145,34 +82,7 @@ async fn a_deletion_without_a_broker_notes_the_groups_of_the_topic() {
     let pages: crate::notebook::Pages = serde_json::from_str(&text).unwrap();
     let losses = pages.losses.iter().map(|it| (it.group.as_deref(), it.is_partial));
     assert_eq!(Vec::from_iter(losses), [(Some(GROUP), true)]);
-    assert_eq!(Vec::from_iter(pages.readers.iter().map(|it| &*it.group)), [GROUP]);
     assert_eq!(Vec::from_iter(pages.deleted_topics.iter().map(|it| &*it.name)), ["orders"]);
-}
-
-#[tokio::test]
-async fn only_a_group_that_ran_at_the_deletion_gets_offsets_in_the_new_topic() {
-    for (case, expected) in
-        [("left later", Some(0)), ("left before", None), ("deleted", None), ("days later", None)]
-    {
-        let fixture = Fixture::new().await;
-        let member = fixture.alone().await;
-        fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await.unwrap();
-        if case == "left before" {
-            fixture.leave(member.clone()).await;
-        }
-        delete_orders(&fixture).await;
-        if case != "left before" {
-            fixture.leave(member).await;
-        }
-        match case {
-            "deleted" => fixture.groups.delete(GROUP).await.unwrap(),
-            "days later" => fixture.clock.advance(Duration::from_secs(2 * 86_400)),
-            _ => {}
-        }
-        fixture.create("orders", 2).await;
-        crate::groups::restarts::restart_readers(&fixture.groups).await.unwrap();
-        assert_eq!(fixture.committed(1).await, expected, "{case}");
-    }
 }
 
 #[tokio::test]

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use ottla_engine::unread::{Fetched, count_losses_at_leaders, count_losses_first, note_fetch};
+use ottla_engine::{
+    positions::Consumer,
+    unread::{Fetched, count_losses_at_leaders, count_losses_first, note_fetch},
+};
 use ottla_protocol::ErrorCode;
 
 use super::slots::Slot;
@@ -11,13 +14,26 @@ use crate::context::Context;
 /// A connection reports the positions of its idle partitions only this often.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn report(context: &Context, slots: &[Slot<'_>], now: Duration) {
-    let session = &context.session;
-    let known = session.fetcher.get();
-    let fetcher = known.map_or_else(|| context.fetcher(), |(fetcher, _)| fetcher);
-    let has_idle = known.is_none_or(|(_, at)| now >= at + IDLE_INTERVAL);
+/// Call it before the fetch waits for records. The consumer may stop in the meantime.
+pub(super) fn announce(context: &Context, slots: &[Slot<'_>], now: Duration) -> Consumer {
+    let (consumer, first_at) = *context.session.first_fetch.get_or_init(|| (context.consumer(), now));
+    let offsets = slots.iter().filter_map(|slot| Some((slot.log.as_ref().ok()?.id(), slot.offset)));
+    context.broker().env().consumer_watch().note_fetch(consumer, first_at, offsets, now);
+    consumer
+}
+
+pub(super) async fn report(context: &Context, consumer: Consumer, slots: &[Slot<'_>], now: Duration) {
+    let (session, fetcher, watch) =
+        (&context.session, consumer.fetcher, context.broker().env().consumer_watch());
+    let succeeded =
+        slots.iter().filter(|slot| slot.result.error == ErrorCode::NONE && slot.result.preferred.is_none());
+    watch.note_success(consumer, succeeded.flat_map(|slot| &slot.log).map(|log| log.id()), now);
+    for slot in slots.iter().filter(|slot| slot.result.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
+        slot.log.iter().for_each(|log| watch.note_out_of_range(consumer, &**log, slot.offset, now));
+    }
+    let has_idle = session.positions_noted_at.get().is_none_or(|at| now >= at + IDLE_INTERVAL);
     if has_idle {
-        session.fetcher.set(Some((fetcher, now)));
+        session.positions_noted_at.set(Some(now));
     }
     let mut has_lost = false;
     let fetched = slots.iter().filter_map(|slot @ Slot { log, offset, result, .. }| {

@@ -1,0 +1,140 @@
+//! Keeps a group's [interests](crate::positions) in step with its members and its topics, and stores them in the group's row.
+//!
+//! The step that changes a subscription stores the interests in the same commit.
+
+use std::collections::HashSet;
+
+use ottla_coordinator::{Token, classic};
+use ottla_records::TopicId;
+use ottla_storage::{
+    GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, OffsetKey, OffsetRow, StateStoreError,
+};
+
+use super::{
+    classic_group::remove_members,
+    description::Subscription,
+    documents::{bare_row, with_interests},
+    group::Group,
+    memory::Short,
+    parts::GroupParts,
+    step::Step,
+};
+use crate::{Topics, notices::quoted};
+
+/// Whether a row exists only for the interests of a group that never had members.
+pub(super) fn is_bare(row: &GroupRow) -> bool {
+    row.kind == GroupKind::Classic && row.epoch == 0 && row.protocol_type.is_empty()
+}
+
+/// Whether clients see a stored group. They see none whose consumer only waits for its topic.
+pub(crate) async fn is_visible(
+    store: &dyn GroupStore,
+    group: &GroupListing,
+) -> Result<bool, StateStoreError> {
+    let may_be_bare = group.kind == Some(GroupKind::Classic) && group.protocol_type.is_empty();
+    Ok(!may_be_bare || store.has_offsets(&group.id).await?)
+}
+
+impl Group {
+    /// Takes over the deleted topics that release 0.6 has noted for the group.
+    pub(super) fn adopt_noted_readers(&mut self, parts: &GroupParts) {
+        let (pages, now) = (parts.env.notebook.pages(), parts.env.clock.wall().0);
+        for reader in pages.readers.iter().filter(|it| *it.group == *self.id && !it.is_forgotten(now)) {
+            self.interests.note_missing(&reader.topic, Some(TopicId(reader.topic_id)), reader.at);
+        }
+    }
+
+    /// Whether a change of the topics concerns the group's interests.
+    pub(super) fn must_follow(&self, topics: &Topics) -> bool {
+        self.has_members()
+            && !self.is_share_group()
+            && (self.interests.is_empty() || self.interests.lacks_topics(topics))
+    }
+
+    /// Adopts new topics. If a member may have a position in a deleted topic of the same name, it removes all members and returns `true`.
+    ///
+    /// Such a member gets no error in a longer topic, and would commit its old position. It joins again by itself.
+    pub(super) fn follow_topics(&mut self, step: &mut Step<'_>) -> bool {
+        if self.interests.is_empty() {
+            return false;
+        }
+        let recreated = self.interests.follow_topics(&step.context.parts.catalog.topics());
+        if recreated.is_empty() || !self.has_members() {
+            return false;
+        }
+        // A pattern may not have matched the new topic yet.
+        let (subscription, has_patterns) =
+            (self.machine.subscription(&step.context.settings), !self.machine.patterns().is_empty());
+        let Some(name) = recreated.iter().find(|it| has_patterns || subscription.may_have(it)) else {
+            return false;
+        };
+        tracing::info!(
+            "the members of group {} must join again, because topic {name} was created again",
+            quoted(&self.id)
+        );
+        let members = self.machine.describe(&step.topics()).into_committers();
+        let reason = Some("a topic of the group was deleted and created again");
+        let leaving =
+            members.iter().map(|it| classic::Leaving { member_id: it.as_str(), instance_id: None, reason });
+        step.outcome.keeps_interests = true;
+        // No request waits for the answer, so the token has no meaning.
+        remove_members(self, step, Token(0), &Vec::from_iter(leaving)).is_ok()
+    }
+
+    /// Begins and ends interests by the subscriptions of the members.
+    pub(super) fn follow_subscription(&mut self, step: &Step<'_>) {
+        let parts = &step.context.parts;
+        let Subscription::Topics(names) = self.machine.subscription(&step.context.settings) else { return };
+        let (topics, now) = (parts.catalog.topics(), parts.env.clock.wall().0);
+        let dropped = self.interests.follow_subscription(&names, &topics, self.newest_log, now);
+        if dropped > 0 {
+            let why = format!("group {} has too many, so it has forgotten {dropped}", quoted(&self.id));
+            parts.env.failures.task_failed("remembering the deleted topics of a group", &why);
+        }
+    }
+
+    /// Ends the positions in partitions whose offsets go, and the interest in each topic that keeps none of the `committed` offsets.
+    pub(super) fn end_positions(&mut self, deleted: &[OffsetKey], committed: &[OffsetRow], topics: &Topics) {
+        let gone: HashSet<_> = deleted.iter().collect();
+        let kept: HashSet<_> =
+            committed.iter().filter(|it| !gone.contains(&it.key)).map(|it| it.key.topic).collect();
+        for key in deleted {
+            match topics.with_id(key.topic) {
+                Some(topic) if kept.contains(&topic.id) => self.interests.end(topic, key.partition.0),
+                Some(topic) => self.interests.forget(&topic.name),
+                None => {}
+            }
+        }
+    }
+
+    /// Whether the memory of groups allows for more interests or positions. It raises a condition if it does not.
+    pub(super) fn has_room(step: &mut Step<'_>, bytes: usize) -> bool {
+        !matches!(step.context.share.check(bytes), Err(Short::Full)) || step.grow(bytes, false).is_ok()
+    }
+
+    /// Ends each step: adds the interests to the group's new row, or stores the row again if they have changed.
+    pub(super) fn store_interests(&mut self, step: &mut Step<'_>) {
+        let changes = &step.outcome.changes;
+        if self.is_share_group() || self.is_dead() {
+            (self.interests, self.row) = Default::default();
+            return;
+        }
+        let put = changes.iter().rposition(|it| matches!(it, GroupChange::PutGroup(_)));
+        if put.is_some() && !step.outcome.keeps_interests {
+            self.follow_subscription(step);
+        }
+        let (is_changed, changes) = (self.interests.take_change(), &mut step.outcome.changes);
+        if let Some(GroupChange::PutGroup(row)) = put.map(|at| &mut changes[at]) {
+            self.row = Some(row.clone());
+            *row = with_interests(row.clone(), &self.interests);
+        } else if is_changed && self.row.is_none() && self.interests.is_empty() {
+            changes.push(GroupChange::DeleteGroup { group: self.id.clone() });
+        } else if is_changed {
+            let row = self.row.clone().unwrap_or_else(|| bare_row(&self.id));
+            changes.push(GroupChange::PutGroup(with_interests(row, &self.interests)));
+        }
+        if is_changed {
+            self.count_interests(&mut step.context.share);
+        }
+    }
+}

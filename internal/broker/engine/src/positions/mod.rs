@@ -1,0 +1,90 @@
+//! Decides where a group starts in a partition without a valid commit, so that `auto.offset.reset=latest` skips no record.
+//! `docs/internals/positions.md` gives the reasons.
+//!
+//! | rule | module |
+//! |---|---|
+//! | 1. A partition that is younger than a group's interest in its topic starts at its first record. | `interests` |
+//! | 2. In any other partition, the group keeps the position at which its member began. | `interests`, `starts` |
+//! | 3. A reset after lost records leads to the first record that exists. | `resets` |
+//! | 4. A stopped group keeps its offsets. | `stopped` |
+//!
+//! `news` takes the observations of a broker to the group's coordinator. `groups/positions.rs` applies the rules to its requests.
+//!
+//! Invariant: a rule only makes a consumer read more. If the broker cannot tell whose request it sees, it does nothing.
+
+mod interests;
+mod news;
+mod resets;
+mod starts;
+mod stopped;
+
+use std::time::Duration;
+
+use ottla_records::{LogId, Offset};
+use ottla_storage::Log;
+
+pub(crate) use self::{
+    interests::{Assignee, INTEREST_BYTES, Interests, POSITION_BYTES, Start},
+    news::{NEWS_CALL, News},
+    starts::{WATCH_CALL, WatchRequest, WatchedPartition},
+    stopped::StoppedGroups,
+};
+use self::{news::Outbox, resets::Resets, starts::Starts};
+use crate::fetch_positions::Fetcher;
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Consumer {
+    pub fetcher: Fetcher,
+    /// The id of its connection.
+    pub connection: u64,
+    /// Whether its library asks for the end again if a rebalance has overtaken the answer, even after it has fetched elsewhere.
+    pub repeats_resets: bool,
+}
+
+/// Watches the requests with which consumers find their first offsets. These requests name no group.
+#[derive(Default)]
+pub struct ConsumerWatch {
+    pub(crate) starts: Starts,
+    pub(crate) resets: Resets,
+    pub(crate) outbox: Outbox,
+}
+
+impl ConsumerWatch {
+    /// Notes that one connection has asked for a group's coordinator and for a topic that does not exist.
+    pub fn note_missing_topic(&self, group: &str, topic: &str) {
+        self.outbox.add(group, News::MissingTopic(topic.into()));
+    }
+
+    /// Call it when a fetch arrives. `first_fetch_at` is the time of the connection's first one.
+    pub fn note_fetch(
+        &self,
+        consumer: Consumer,
+        first_fetch_at: Duration,
+        offsets: impl Iterator<Item = (LogId, Offset)>,
+        now: Duration,
+    ) {
+        self.starts.note_fetch(consumer, first_fetch_at, offsets, now, &self.outbox);
+    }
+
+    /// Notes the logs in which a fetch has succeeded.
+    pub fn note_success(&self, consumer: Consumer, logs: impl Iterator<Item = LogId>, now: Duration) {
+        self.resets.end(consumer, logs, now);
+    }
+
+    /// Notes that a fetch at this offset was out of range.
+    pub fn note_out_of_range(&self, consumer: Consumer, log: &dyn Log, offset: Offset, now: Duration) {
+        self.resets.begin(consumer, log, offset, now);
+    }
+
+    /// Notes a request for the start of a log.
+    pub fn note_earliest(&self, consumer: Consumer, log: LogId, now: Duration) {
+        self.resets.note_earliest(consumer, log, now);
+    }
+
+    /// Notes a request for the end of a log. Returns whether the consumer must get the log's start instead.
+    pub fn note_latest(&self, consumer: Consumer, log: LogId, now: Duration) -> bool {
+        self.starts.note_latest(consumer, log);
+        self.resets.leads_to_start(consumer, log, now)
+    }
+}

@@ -1,0 +1,73 @@
+//! What a broker has seen of a group's consumers, on its way to the group's coordinator.
+
+use std::{mem, sync::Arc};
+
+use ottla_lean::SortedMap;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::Ownership;
+
+/// The call that brings news to a coordinator. The JSON of the group's id and its news follows.
+pub(crate) const NEWS_CALL: &[u8] = b"news ";
+/// The most bytes of waiting news.
+const BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum News {
+    /// A consumer of the group has asked for this topic, which did not exist.
+    MissingTopic(Arc<str>),
+    /// A member has begun at this offset. `None` takes that back.
+    Began { topic: [u8; 16], partition: i32, offset: Option<i64> },
+}
+
+/// The news by group, in their order.
+type Batch = SortedMap<Arc<str>, Vec<News>>;
+
+#[derive(Default)]
+pub(crate) struct Outbox {
+    /// With their size.
+    waiting: Mutex<(Batch, usize)>,
+    added: Notify,
+}
+
+impl Outbox {
+    pub(super) fn add(&self, group: &str, news: News) {
+        let (batch, bytes) = &mut *self.waiting.lock();
+        // A wrong position could make a consumer skip. The number of watches bounds these news.
+        if *bytes >= BYTES_MAX && !matches!(news, News::Began { offset: None, .. }) {
+            return;
+        }
+        *bytes += size_of::<News>() + if let News::MissingTopic(name) = &news { name.len() } else { 0 };
+        match batch.get_mut(group) {
+            Some(earlier) => earlier.push(news),
+            None => {
+                *bytes += group.len() + 4 * size_of::<News>();
+                batch.insert(group.into(), vec![news]);
+            }
+        }
+        self.added.notify_one();
+    }
+
+    /// Follows a [`NEWS_CALL`]. It passes nothing on, because two brokers can each take the other for the coordinator.
+    pub(crate) fn add_from_peer(&self, body: &[u8], ownership: &Ownership) {
+        if let Ok((group, news)) = serde_json::from_slice::<(String, Vec<News>)>(body)
+            && ownership.coordinates(&group)
+        {
+            news.into_iter().for_each(|it| self.add(&group, it));
+        }
+    }
+
+    /// Waits for news, and takes all.
+    pub(crate) async fn take(&self) -> Batch {
+        loop {
+            let (batch, _) = mem::take(&mut *self.waiting.lock());
+            if !batch.is_empty() {
+                return batch;
+            }
+            self.added.notified().await;
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Rule 3: a consumer whose records are gone gets the first record that exists, when it asks for the end.
+//!
+//! A reset begins with a fetch below the start of a log, or at a position of a deleted topic. The connection's next successful fetch ends it.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_health::consumers::DAY_MS;
+use ottla_lean::SortedMap;
+use ottla_records::{LogId, Offset};
+use ottla_storage::Log;
+use parking_lot::Mutex;
+
+use super::Consumer;
+use crate::{Topic, fetch_positions::Fetcher};
+
+/// Java's consumer resets at its next poll, which may take `max.poll.interval.ms`.
+const RESET_TIME: Duration = Duration::from_secs(300);
+/// KafkaJS asks on another connection.
+const OTHER_CONNECTION_TIME: Duration = Duration::from_secs(10);
+/// How long after a successful fetch librdkafka may repeat its question. It pauses for half a second.
+const REPEAT_TIME: Duration = Duration::from_secs(5);
+/// A request for the end that follows one for the start within this time is a question for both bounds.
+const BOUNDS_TIME: Duration = Duration::from_secs(1);
+const DELETED_TIME: Duration = Duration::from_millis(DAY_MS as u64);
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+/// The most resets, and the most deleted partitions.
+const ENTRIES_MAX: usize = 20_000;
+
+#[derive(Default)]
+pub(crate) struct Resets {
+    /// Without resets, a fetch takes no lock.
+    has_resets: AtomicBool,
+    open: Mutex<OpenResets>,
+    /// The ends of deleted partitions and the times of their deletion, by the names of their logs.
+    deleted: Mutex<HashMap<Arc<str>, (Offset, Duration)>>,
+}
+
+#[derive(Default)]
+struct OpenResets {
+    /// The key ends with the connection.
+    all: SortedMap<(LogId, Fetcher, u64), Reset>,
+    purged_at: Duration,
+}
+
+struct Reset {
+    began_at: Duration,
+    /// The time of the first successful fetch, if the consumer may still repeat its question.
+    fetched_at: Option<Duration>,
+    /// The connection that has just asked for the start, and the time.
+    asked_for_start: Option<(u64, Duration)>,
+}
+
+impl Resets {
+    pub(crate) fn note_deleted(&self, topics: &[Arc<Topic>], now: Duration) {
+        let mut deleted = self.deleted.lock();
+        for log in topics.iter().flat_map(|it| &it.partitions).take(ENTRIES_MAX) {
+            // Only the leader knows the end.
+            let end = Some(log.bounds().high_watermark).filter(|it| it.0 >= 0).unwrap_or(Offset(i64::MAX));
+            let (known_end, at) = deleted.entry(log.name()).or_insert((end, now));
+            (*known_end, *at) = (end.max(*known_end), now);
+        }
+        let mut age_max = DELETED_TIME;
+        while deleted.len() > ENTRIES_MAX {
+            deleted.retain(|_, (_, at)| now < *at + age_max);
+            age_max /= 2;
+        }
+    }
+
+    pub(super) fn begin(&self, consumer: Consumer, log: &dyn Log, offset: Offset, now: Duration) {
+        let is_of_deleted_topic = || {
+            self.deleted
+                .lock()
+                .get(&log.name())
+                .is_some_and(|(end, at)| offset <= *end && now < *at + DELETED_TIME)
+        };
+        let is_reset = offset.0 >= 0 && (offset < log.bounds().log_start || is_of_deleted_topic());
+        let (mut open, key) = (self.open.lock(), (log.id(), consumer.fetcher, consumer.connection));
+        open.all.remove(&key);
+        open.purge(now);
+        if is_reset && open.all.len() < ENTRIES_MAX {
+            open.all.insert(key, Reset { began_at: now, fetched_at: None, asked_for_start: None });
+            self.has_resets.store(true, Ordering::Release);
+        }
+    }
+
+    pub(super) fn end(&self, consumer: Consumer, logs: impl Iterator<Item = LogId>, now: Duration) {
+        if self.has_resets.load(Ordering::Acquire) {
+            let mut open = self.open.lock();
+            for log in logs {
+                let key = (log, consumer.fetcher, consumer.connection);
+                if !consumer.repeats_resets {
+                    open.all.remove(&key);
+                } else if let Some(reset) = open.all.get_mut(&key) {
+                    reset.fetched_at.get_or_insert(now);
+                }
+            }
+            open.purge(now);
+            self.has_resets.store(!open.all.is_empty(), Ordering::Release);
+        }
+    }
+
+    pub(super) fn note_earliest(&self, consumer: Consumer, log: LogId, now: Duration) {
+        self.for_each(consumer, log, now, |it| it.asked_for_start = Some((consumer.connection, now)));
+    }
+
+    /// Whether a request for the end is a part of a reset.
+    pub(super) fn leads_to_start(&self, consumer: Consumer, log: LogId, now: Duration) -> bool {
+        let mut is_reset = false;
+        self.for_each(consumer, log, now, |reset| {
+            let asked = reset.asked_for_start.take_if(|(connection, _)| *connection == consumer.connection);
+            is_reset |= asked.is_none_or(|(_, at)| now > at + BOUNDS_TIME);
+        });
+        is_reset
+    }
+
+    /// Visits the resets that a request of this consumer may belong to.
+    fn for_each(&self, consumer: Consumer, log: LogId, now: Duration, mut visit: impl FnMut(&mut Reset)) {
+        if !self.has_resets.load(Ordering::Acquire) {
+            return;
+        }
+        let of_client = (log, consumer.fetcher, 0)..=(log, consumer.fetcher, u64::MAX);
+        for ((.., connection), reset) in self.open.lock().all.range_mut(of_client) {
+            if reset.lasts(*connection == consumer.connection, now) {
+                visit(reset);
+            }
+        }
+    }
+}
+
+impl Reset {
+    fn lasts(&self, on_own_connection: bool, now: Duration) -> bool {
+        match (self.fetched_at, on_own_connection) {
+            (None, true) => now < self.began_at + RESET_TIME,
+            (None, false) => now < self.began_at + OTHER_CONNECTION_TIME,
+            (Some(fetched_at), true) => now < fetched_at + REPEAT_TIME,
+            (Some(_), false) => false,
+        }
+    }
+}
+
+impl OpenResets {
+    fn purge(&mut self, now: Duration) {
+        if now >= self.purged_at + PURGE_INTERVAL {
+            self.all.retain(|_, it| it.lasts(true, now));
+            self.purged_at = now;
+        }
+    }
+}
