@@ -1,14 +1,15 @@
 // A consumer that uses KafkaJS. trial.py describes the arguments and the output.
 const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
-const { Kafka } = require("kafkajs");
+const { Kafka, logLevel: levels } = require("kafkajs");
 
 const [address, groupId, names, ...words] = process.argv.slice(2);
 const topics = names.split(",");
 const options = Object.fromEntries(words.map((word) => word.split("=")));
 const print = (...parts) => process.stdout.write(`${parts.join(" ")}\n`);
 const logCreator = () => (entry) => process.stderr.write(`${JSON.stringify(entry.log)}\n`);
-const kafka = new Kafka({ brokers: [address], clientId: options.id, logCreator });
+const logLevel = process.env.POSITIONS_TRACE ? levels.DEBUG : levels.INFO;
+const kafka = new Kafka({ brokers: [address], clientId: options.id, logCreator, logLevel });
 const consumer = kafka.consumer({ groupId, metadataMaxAge: options.refresh && Number(options.refresh) });
 
 // The partitions are ready when each broker has answered a fetch.

@@ -1,17 +1,20 @@
 """A consumer that uses librdkafka. trial.py describes the arguments and the output."""
+import os
 import select
 import sys
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 SETTINGS = {"id": "client.id", "protocol": "group.protocol", "reset": "auto.offset.reset", "commit": "enable.auto.commit",
-            "refresh": "topic.metadata.refresh.interval.ms", "debug": "debug"}
+            "refresh": "topic.metadata.refresh.interval.ms"}
 VALUES = {"no": "false", "none": "error"}
 
 
 def main(address: str, group: str, names: str, *words: str) -> None:
     topics, options = names.split(","), dict(it.split("=") for it in words)
     settings = {SETTINGS[name]: VALUES.get(value, value) for name, value in options.items() if name in SETTINGS}
+    if os.environ.get("POSITIONS_TRACE"):
+        settings["debug"] = "protocol,consumer,topic"
     # The event at the end of a partition changes no request.
     consumer = Consumer({"bootstrap.servers": address, "group.id": group, "enable.partition.eof": True} | settings)
     if "join" not in options:

@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"log"
 	"os"
 	"strings"
 	"time"
@@ -18,6 +19,9 @@ func main() {
 	for _, word := range os.Args[4:] {
 		option, value, _ := strings.Cut(word, "=")
 		options[option] = value
+	}
+	if os.Getenv("POSITIONS_TRACE") != "" {
+		sarama.Logger = log.New(os.Stderr, "", log.Lmicroseconds)
 	}
 	client, err := sarama.NewClient([]string{address}, configure(options))
 	check(err)
