@@ -77,7 +77,27 @@ pub async fn group_snapshot(store: &dyn GroupStore) -> GroupSnapshot {
     let has_members = |group: &&StoredGroup| !group.members.is_empty();
     let expected: Vec<_> = snapshot.rows.iter().filter(has_members).cloned().collect();
     assert_eq!(snapshot.with_members, expected, "exactly the groups with members are loaded, in order");
+    check_groups_of_topics(store, &snapshot).await;
     snapshot
+}
+
+async fn check_groups_of_topics(store: &dyn GroupStore, snapshot: &GroupSnapshot) {
+    let with_offsets = store.offset_topics(None).await.unwrap().into_iter().map(|it| it.id).take(2);
+    for topic in with_offsets.chain(store.shared_topics().await.unwrap().pop()) {
+        let mut expected = Vec::new();
+        for (listing, (_, offsets)) in snapshot.list.iter().zip(&snapshot.offsets) {
+            let shares = store.shares(&listing.id, None).await.unwrap();
+            let has_share = listing.kind.is_some() && shares.iter().any(|it| it.key.partition.topic == topic);
+            expected.extend(
+                (has_share || offsets.iter().any(|it| it.key.topic == topic)).then(|| listing.clone()),
+            );
+        }
+        let mut found = store.groups_of_topic(topic, None, 1).await.unwrap();
+        if let Some(first) = found.first().cloned() {
+            found.extend(store.groups_of_topic(topic, Some(&first.id), 10_000).await.unwrap());
+        }
+        assert_eq!(found, expected, "the groups of topic {topic}");
+    }
 }
 
 /// Fills a store with all kinds of data.

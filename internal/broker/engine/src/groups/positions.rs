@@ -103,7 +103,7 @@ impl Groups {
         }
         if let Some(member) = member {
             if !changes.is_empty() {
-                self.run(group, move |group, step| Ok(group.change_positions(member, changes, step))).await?;
+                self.change(group, move |group, step| group.change_positions(member, changes, step)).await?;
             }
             self.watch_starts(group, consumer, &watched).await;
         }
@@ -130,6 +130,19 @@ impl Groups {
             Some((*key, log(key)?.bounds().log_start)).filter(|it| it.1 > *offset)
         };
         Ok(commits.iter().filter_map(raise).collect())
+    }
+
+    /// Returns when the change is durable.
+    async fn change(
+        &self,
+        group: &str,
+        change: impl FnOnce(&mut Group, &mut Step<'_>) + Send + 'static,
+    ) -> Result<(), GroupError> {
+        let changed = self.run(group, |group, step| {
+            change(group, step);
+            Ok(())
+        });
+        changed.await
     }
 
     async fn look_up(
@@ -192,7 +205,7 @@ impl Groups {
     async fn deliver(&self, group: Arc<str>, news: Vec<News>) {
         let env = &self.parts().env;
         if env.ownership.coordinates(&group) {
-            let _ = self.run(&group, move |group, step| Ok(group.apply_news(news, step))).await;
+            let _ = self.change(&group, move |group, step| group.apply_news(news, step)).await;
         } else if let Some(node) = env.ownership.view().leader(Shard::of_name(&group)).node
             && node != env.settings().node_id
         {

@@ -43,7 +43,6 @@ pub struct Consumer {
 }
 
 /// Watches the requests with which consumers find their first offsets. These requests name no group.
-#[derive(Default)]
 pub struct ConsumerWatch {
     pub(crate) starts: Starts,
     pub(crate) resets: Resets,
@@ -51,6 +50,11 @@ pub struct ConsumerWatch {
 }
 
 impl ConsumerWatch {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        let quarter = bytes_max / 4;
+        Self { starts: Starts::new(2 * quarter), resets: Resets::new(quarter), outbox: Outbox::new(quarter) }
+    }
+
     /// Notes that one connection has asked for a group's coordinator and for a topic that does not exist.
     pub fn note_missing_topic(&self, group: &str, topic: &str) {
         self.outbox.add(group, News::MissingTopic(topic.into()));

@@ -11,8 +11,6 @@ use crate::Ownership;
 
 /// The call that brings news to a coordinator. The JSON of the group's id and its news follows.
 pub(crate) const NEWS_CALL: &[u8] = b"news ";
-/// The most bytes of waiting news.
-const BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -31,13 +29,18 @@ pub(crate) struct Outbox {
     /// With their size.
     waiting: Mutex<(Batch, usize)>,
     added: Notify,
+    bytes_max: usize,
 }
 
 impl Outbox {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
     pub(super) fn add(&self, group: &str, news: News) {
         let (batch, bytes) = &mut *self.waiting.lock();
         // A wrong position could make a consumer skip. The number of watches bounds these news.
-        if *bytes >= BYTES_MAX && !matches!(news, News::Began { offset: None, .. }) {
+        if *bytes >= self.bytes_max && !matches!(news, News::Began { offset: None, .. }) {
             return;
         }
         *bytes += size_of::<News>() + if let News::MissingTopic(name) = &news { name.len() } else { 0 };

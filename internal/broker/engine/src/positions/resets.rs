@@ -30,8 +30,8 @@ const REPEAT_TIME: Duration = Duration::from_secs(5);
 const BOUNDS_TIME: Duration = Duration::from_secs(1);
 const DELETED_TIME: Duration = Duration::from_millis(DAY_MS as u64);
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
-/// The most resets, and the most deleted partitions.
-const ENTRIES_MAX: usize = 20_000;
+/// About how much memory a reset and a deleted partition take together.
+const ENTRY_BYTES: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Resets {
@@ -40,6 +40,8 @@ pub(crate) struct Resets {
     open: Mutex<OpenResets>,
     /// The ends of deleted partitions and the times of their deletion, by the names of their logs.
     deleted: Mutex<HashMap<Arc<str>, (Offset, Duration)>>,
+    /// The most resets, and the most deleted partitions.
+    len_max: usize,
 }
 
 #[derive(Default)]
@@ -58,16 +60,20 @@ struct Reset {
 }
 
 impl Resets {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { len_max: bytes_max / ENTRY_BYTES, ..Self::default() }
+    }
+
     pub(crate) fn note_deleted(&self, topics: &[Arc<Topic>], now: Duration) {
         let mut deleted = self.deleted.lock();
-        for log in topics.iter().flat_map(|it| &it.partitions).take(ENTRIES_MAX) {
+        for log in topics.iter().flat_map(|it| &it.partitions).take(self.len_max) {
             // Only the leader knows the end.
             let end = Some(log.bounds().high_watermark).filter(|it| it.0 >= 0).unwrap_or(Offset(i64::MAX));
             let (known_end, at) = deleted.entry(log.name()).or_insert((end, now));
             (*known_end, *at) = (end.max(*known_end), now);
         }
         let mut age_max = DELETED_TIME;
-        while deleted.len() > ENTRIES_MAX {
+        while deleted.len() > self.len_max {
             deleted.retain(|_, (_, at)| now < *at + age_max);
             age_max /= 2;
         }
@@ -84,7 +90,7 @@ impl Resets {
         let (mut open, key) = (self.open.lock(), (log.id(), consumer.fetcher, consumer.connection));
         open.all.remove(&key);
         open.purge(now);
-        if is_reset && open.all.len() < ENTRIES_MAX {
+        if is_reset && open.all.len() < self.len_max {
             open.all.insert(key, Reset { began_at: now, fetched_at: None, asked_for_start: None });
             self.has_resets.store(true, Ordering::Release);
         }

@@ -29,8 +29,7 @@ const WATCH_TIME: Duration = Duration::from_secs(60);
 /// How long a lower fetch can take a position back.
 const DOUBT_TIME: Duration = Duration::from_secs(10);
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
-/// The most memory of all watches, and about that of one without its group's id.
-const BYTES_MAX: usize = 8 << 20;
+/// About how much memory a watch takes, without its group's id.
 const WATCH_BYTES: usize = 256;
 /// The most groups that one client can start in a partition at the same time.
 const GROUPS_MAX: usize = 256;
@@ -56,6 +55,7 @@ pub(crate) struct Starts {
     /// Without watches, a fetch takes no lock.
     has_watches: AtomicBool,
     watches: Mutex<Watches>,
+    bytes_max: usize,
 }
 
 #[derive(Default)]
@@ -78,6 +78,10 @@ struct Watch {
 }
 
 impl Starts {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
     pub(crate) fn watch(&self, WatchRequest { group, fetcher, partitions }: &WatchRequest, now: Duration) {
         let watches = &mut *self.watches.lock();
         watches.purge(now);
@@ -90,7 +94,7 @@ impl Starts {
                 for rival in same.iter_mut().filter(|it| !it.is_decided()) {
                     (rival.rivals, rivals) = (rival.rivals + 1, rivals + 1);
                 }
-                if watches.bytes < BYTES_MAX && same.len() < GROUPS_MAX {
+                if watches.bytes < self.bytes_max && same.len() < GROUPS_MAX {
                     watches.bytes += WATCH_BYTES + group.len();
                     same.reserve_exact(1);
                     same.push(Watch {
@@ -212,7 +216,7 @@ mod tests {
     use Event::*;
 
     fn reports(events: &[Event]) -> Vec<(String, Option<i64>)> {
-        let (watch, fetcher) = (ConsumerWatch::default(), Fetcher::new("rdkafka", "/10.0.0.1"));
+        let (watch, fetcher) = (ConsumerWatch::new(1 << 20), Fetcher::new("rdkafka", "/10.0.0.1"));
         let (mut now, on) =
             (Duration::from_secs(5), |connection| Consumer { fetcher, connection, repeats_resets: false });
         let partitions = vec![WatchedPartition { topic: [1; 16], partition: 0, log: 7, end: 100 }];

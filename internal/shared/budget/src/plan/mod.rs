@@ -107,6 +107,8 @@ pub struct MemoryPlan {
     pub schema_parsing: usize,
     /// For one cache of consumer lag, of the groups of other brokers, or of a cluster's committed offsets.
     pub lag: usize,
+    /// For the consumers that are starting or resetting.
+    pub consumer_watch: usize,
     pub topic_history: usize,
     pub lag_history: usize,
     pub topics: usize,
@@ -185,6 +187,7 @@ impl MemoryPlan {
             schemas: rest / 4,
             schema_parsing: usize::MAX,
             lag: rest / 16,
+            consumer_watch: rest / 16,
             topic_history: rest / 48,
             lag_history: rest / 24,
             topics: 4 * budget,

@@ -38,6 +38,7 @@ impl MemoryPlan {
             // A refresh triples a cache. A cluster has a second one, and the groups of the other brokers. The reviews of
             // unread records take one more share, and so does a cluster's copy of the committed offsets.
             ("the caches of consumer lag", 9 * self.lag),
+            ("consumers that start or reset", self.consumer_watch),
             ("the console's history", self.topic_history + self.lag_history),
             ("topics and partitions", self.topics),
         ]
