@@ -155,6 +155,14 @@ impl Part {
             *self = Self::Reread { origin: origin.clone(), len: bytes.len() };
         }
     }
+
+    /// Lets the storage free the files of the records if it deletes them. The records can then no longer be written.
+    pub(crate) fn release_files(&mut self) {
+        self.forget_file();
+        if let Self::Records { origin, .. } | Self::Reread { origin, .. } = self {
+            origin.log.release_files(&mut origin.read);
+        }
+    }
 }
 
 /// Where the records of a response can be read again.

@@ -509,6 +509,10 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
         len: usize,
     ) -> BoxFuture<Result<Bytes, ReadError>>;
 
+    /// Makes an origin keep no deleted or replaced file open. [`read_again`](Self::read_again) then works only while the log still
+    /// has the same bytes.
+    fn release_files(&self, _origin: &mut ReadOrigin) {}
+
     /// Finds the largest known epoch that is not above this one, and its end. An epoch older than all known
     /// ones ended where the first known one began. `None` if no epoch is known, or if this one is newer than
     /// all known ones.

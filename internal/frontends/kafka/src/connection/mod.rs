@@ -55,11 +55,18 @@ pub struct Patience {
     /// How long a response keeps its records in memory while the client does not read them, or while others need the
     /// memory. After that, they are dropped and read again later.
     pub records: Duration,
+    /// How long a response keeps the files of its records, and so their disk space if they are deleted. After that, the connection
+    /// closes when it reaches records that are gone.
+    pub files: Duration,
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { stalled: Duration::from_secs(5), records: Duration::from_secs(1) }
+        Self {
+            stalled: Duration::from_secs(5),
+            records: Duration::from_secs(1),
+            files: Duration::from_secs(20),
+        }
     }
 }
 

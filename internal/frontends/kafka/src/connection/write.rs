@@ -2,6 +2,7 @@
 //!
 //! A client that reads slowly costs little memory. Records are dropped if the client reads nothing for a second, or if they
 //! are a second old and others need their memory. They are read again, in small pieces, when their turn comes.
+//! It costs no disk space for long, because its response soon stops holding files that may be deleted.
 //!
 //! Such a client holds no lock either: no handler runs while the connection waits for its socket. A handler that
 //! nobody polls would keep its locks, and also each fair lock that it has queued for.
@@ -130,7 +131,7 @@ impl<'a> Answers<'a> {
         self.report_memory();
         let patience = self.limits.patience.records;
         let (mut stalled, mut records_until, mut unsent) = (Duration::ZERO, None, None);
-        let mut files_until = None;
+        let mut waits_since = None;
         self.has_waited_in_vain = false;
         self.advance(0);
         while !self.ready.is_empty() {
@@ -154,7 +155,10 @@ impl<'a> Answers<'a> {
                 if stalled.is_zero() {
                     self.requests.downloaded_at.set(Some(now));
                 }
-                if now >= *files_until.get_or_insert(now + FILE_WAIT_MAX) {
+                let waited = now - *waits_since.get_or_insert(now);
+                if waited >= self.limits.patience.files {
+                    self.ready.iter_mut().for_each(Part::release_files);
+                } else if waited >= FILE_WAIT_MAX {
                     self.ready.iter_mut().for_each(Part::forget_file);
                 }
                 if now >= *records_until.get_or_insert(now + patience) && self.are_records_wanted() {

@@ -28,6 +28,7 @@ mod failures;
 mod fetch;
 mod fetch_sessions;
 mod find_coordinator;
+mod frozen_consumer;
 mod full_disk;
 mod group_memory;
 mod group_migration;

@@ -29,8 +29,11 @@ use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually, request_
 use crate::support::{CREATED, Topic, create_with, partitions, produce, produce_request};
 
 const MIB: usize = 1 << 20;
-pub const SHORT: Patience =
-    Patience { stalled: Duration::from_millis(300), records: Duration::from_millis(30) };
+pub const SHORT: Patience = Patience {
+    stalled: Duration::from_millis(300),
+    records: Duration::from_millis(30),
+    files: Duration::from_millis(60),
+};
 
 pub fn large_batch(bytes: usize, fill: u8) -> Bytes {
     let value = vec![fill; bytes];
@@ -162,7 +165,7 @@ fn the_number_of_connections_is_limited() {
 const PARTITIONS: i32 = 12;
 const BATCHES: i64 = 9;
 
-fn fetch_request(topic: &Topic, partitions: std::ops::Range<i32>) -> FetchRequest {
+pub fn fetch_request(topic: &Topic, partitions: std::ops::Range<i32>) -> FetchRequest {
     let from =
         |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let partitions = partitions.map(from).collect();

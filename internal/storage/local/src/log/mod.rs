@@ -235,6 +235,10 @@ impl Log for LocalLog {
         self.on_reader_thread(move |readers, log| readers.read_again_blocking(log, origin.clone(), skip, len))
     }
 
+    fn release_files(&self, origin: &mut ReadOrigin) {
+        read::release_files(origin);
+    }
+
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.view(|view| view.epochs.end_of(epoch, view.high_watermark))
     }

@@ -216,6 +216,10 @@ async fn a_slow_reader_finishes_on_the_old_segment() {
     let (disk, it, model) = written(2, 60).await;
     assert!(within(PATIENCE, async || files(&disk, "log") > 2).await);
     let read = conformance::read(it.log.clone(), ReadRequest::new(Offset(0), 1000)).await.unwrap();
+    let mut released = read.origin.clone();
+    it.log.release_files(&mut released);
+    let read_released = async || it.log.clone().read_again(released.clone(), 5, 1000).await;
+    assert_eq!(read_released().await.unwrap(), conformance::bytes(&read)[5..]);
     it.compact(EAGER);
     it.reach(&model, &last(&model.committed)).await;
     assert_eq!(
@@ -226,6 +230,9 @@ async fn a_slow_reader_finishes_on_the_old_segment() {
         it.log.clone().read_again(Offset(0).into(), 5, 1000).await.is_err(),
         "other bytes must not pass for those of the tail"
     );
+    drop(read);
+    let is_gone = async || read_released().await.is_err();
+    assert!(within(PATIENCE, is_gone).await, "a released origin must not keep the old segment");
     it.store.close();
 }
 

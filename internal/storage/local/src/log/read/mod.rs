@@ -31,6 +31,7 @@ pub(crate) use self::{
     log_file::LogFile,
     readers::Readers,
     remote_readers::RemoteLink,
+    reread::release_files,
     tail::{note_flushed_damage, read_batch, read_blocks},
     wal_run::{fill_run, load, open_run},
 };

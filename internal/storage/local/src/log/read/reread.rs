@@ -1,7 +1,11 @@
 //! Re-reads records that the caller has read before and dropped. Meanwhile they may have moved from the
 //! write-ahead log into a segment. Their bytes and their order are the same, and they are checked like any other read.
 
-use std::{io, iter, ops::Range, sync::Arc};
+use std::{
+    io, iter,
+    ops::Range,
+    sync::{Arc, Weak},
+};
 
 use bytes::Bytes;
 use ottla_records::{Offset, batch::HEADER_SIZE};
@@ -44,6 +48,23 @@ enum SegmentPosition {
     Behind(u64),
 }
 
+/// A [`SegmentOrigin`] that keeps no file open. A segment holds its files once compaction has replaced it.
+struct ReleasedOrigin {
+    segment: Weak<Segment>,
+    at: u64,
+    base: Offset,
+}
+
+/// See [`Log::release_files`](ottla_storage::Log::release_files).
+pub(crate) fn release_files(origin: &mut ReadOrigin) {
+    if let Some(SegmentOrigin { segment, at, base, .. }) =
+        origin.source.as_ref().and_then(|it| it.downcast_ref())
+    {
+        let released = ReleasedOrigin { segment: Arc::downgrade(segment), at: *at, base: *base };
+        origin.source = Some(Arc::new(released));
+    }
+}
+
 impl Readers {
     /// Reads up to `len` bytes. Begins `skip` bytes after the origin of the first read.
     pub(crate) fn read_again_blocking(
@@ -57,8 +78,15 @@ impl Readers {
         if self.may_wait_for_bucket() && !self.is_unrestricted() {
             return Err(AttemptError::NeedsBucket);
         }
-        if let Some(origin) = source.and_then(|source| source.downcast::<SegmentOrigin>().ok()) {
-            return self.copy(log, &origin, skip, len);
+        if let Some(origin) = source.as_ref().and_then(|it| it.downcast_ref::<SegmentOrigin>()) {
+            return self.copy(log, origin, skip, len);
+        }
+        if let Some(ReleasedOrigin { segment, at, base }) = source.as_ref().and_then(|it| it.downcast_ref()) {
+            if log.is_deleted() {
+                return Err(ReadError::Deleted.into());
+            }
+            let segment = segment.upgrade().ok_or(ReadError::OutOfRange { offset, bounds: log.bounds() })?;
+            return self.copy(log, &SegmentOrigin { segment, at: *at, base: *base, file: None }, skip, len);
         }
         // Unlike `retry`, this loop has no limit: the offset advances, and the flusher may overtake it each time.
         loop {
@@ -126,8 +154,12 @@ impl Readers {
         if from >= to {
             return Err(ReadError::OutOfRange { offset, bounds: log.bounds() }.into());
         }
-        self.copy_range(log, origin, from..to, &mut offset)
-            .map_err(|error| self.failure(segment, offset, error))
+        let copied = self.copy_range(log, origin, from..to, &mut offset);
+        // The disk limit frees the start of a file that nobody holds. Those bytes then read as zeros.
+        if origin.at < segment.hole_len() {
+            return Err(ReadError::OutOfRange { offset: origin.base, bounds: log.bounds() }.into());
+        }
+        copied.map_err(|error| self.failure(segment, offset, error))
     }
 
     /// Reads the start of a range, or all of it. Moves `offset` past the batches before the range.
