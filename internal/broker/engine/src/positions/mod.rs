@@ -88,7 +88,12 @@ impl ConsumerWatch {
 
     /// Notes a request for the end of a log. Returns whether the consumer must get the log's start instead.
     pub fn note_latest(&self, consumer: Consumer, log: LogId, now: Duration) -> bool {
-        self.starts.note_latest(consumer, log);
-        self.resets.leads_to_start(consumer, log, now)
+        let is_reset = self.resets.leads_to_start(consumer, log, now);
+        if is_reset {
+            self.starts.note_reset(consumer, log, now, &self.outbox);
+        } else {
+            self.starts.note_latest(consumer, log);
+        }
+        is_reset
     }
 }

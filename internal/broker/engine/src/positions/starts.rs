@@ -130,6 +130,18 @@ impl Starts {
         }
     }
 
+    /// The member begins at the first record. KafkaJS has given up its commit for this reset, so the group needs a position.
+    pub(super) fn note_reset(&self, consumer: Consumer, log: LogId, now: Duration, outbox: &Outbox) {
+        if self.has_watches.load(Ordering::Acquire)
+            && let Some(same) = self.watches.lock().all.get_mut(&(log, consumer.fetcher))
+        {
+            for watch in same.iter_mut().filter(|it| now < it.until && !it.is_decided()) {
+                watch.report(Some(0), outbox);
+                watch.until = now;
+            }
+        }
+    }
+
     pub(super) fn note_fetch(
         &self,
         consumer: Consumer,
