@@ -55,6 +55,7 @@ mod offset_for_leader_epoch;
 mod old_formats;
 mod ordered_topics;
 mod permissions;
+mod positions;
 mod produce;
 mod produce_copies;
 mod quotas;

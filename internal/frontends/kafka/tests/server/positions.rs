@@ -1,0 +1,567 @@
+//! Where a group starts without a valid commit: the rules of [`ottla_engine::positions`] as clients meet them, and then
+//! the behavior that stays as in Kafka. The clock moves by hand.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_engine::rules::{Operation, Pattern, Permission, ResourceKind};
+use ottla_lean::task::block_thread_on;
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        api_versions::ApiVersionsRequest,
+        create_acls::{AclCreation, CreateAclsRequest},
+        create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
+        find_coordinator::FindCoordinatorRequest,
+        join_group::JoinGroupRequest,
+        leave_group::LeaveGroupRequest,
+        list_groups::ListGroupsRequest,
+        list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+        metadata::{MetadataRequest, MetadataRequestTopic},
+        offset_commit::OffsetCommitRequest,
+        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
+    },
+};
+use ottla_records::{BatchBuilder, NewRecord};
+use ottla_storage::{Clock, ManualClock};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually, scratch_dir};
+
+use crate::{
+    delete_records,
+    members::{self, Member, commit_one, committed},
+    old_formats, ordered_topics,
+    support::{Topic, batch, create, produce},
+    transactions::producer::Producer,
+};
+
+const GROUP: &str = "billing";
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// The answer of OffsetFetch that lets `auto.offset.reset` decide.
+const NO_OFFSET: i64 = -1;
+
+/// A broker with the empty topic `orders`, which has one partition.
+struct Site {
+    /// Its client id is that of no member.
+    admin: TestClient,
+    broker: TestBroker,
+    clock: Arc<ManualClock>,
+    orders: Topic,
+}
+
+impl Site {
+    fn new() -> Self {
+        Self::with(&[])
+    }
+
+    fn with(settings: &[&str]) -> Self {
+        let (broker, clock) = TestBroker::with_clock(&[members::AT_ONCE, settings].concat());
+        let mut admin = broker.client().named("admin");
+        Self { orders: create(&mut admin, "orders", 1), admin, broker, clock }
+    }
+
+    /// The records 5 to 9 of `orders` exist, and the group has committed offset 2.
+    fn with_lost_records() -> Self {
+        let mut site = Self::new();
+        site.write(0, 10);
+        commit_one(&mut site.admin, GROUP, &site.orders, 0, 2);
+        assert_eq!(
+            delete_records::delete(&mut site.admin, 2, "orders", &[(0, 5)]),
+            [(0, ErrorCode::NONE, 5)]
+        );
+        site
+    }
+
+    /// A new connection of the consumer.
+    fn connect(&self) -> TestClient {
+        self.broker.client().named("consumer")
+    }
+
+    fn wait(&self, seconds: u64) {
+        self.clock.advance(Duration::from_secs(seconds));
+    }
+
+    /// Returns the offset of the first record.
+    fn write(&mut self, partition: i32, count: usize) -> i64 {
+        let (record, mut batch) =
+            (NewRecord { timestamp: self.clock.wall(), ..Default::default() }, BatchBuilder::new());
+        (0..count).for_each(|_| batch.push(&record).unwrap());
+        let answer = produce(&mut self.admin, 9, &self.orders, partition, &batch.build().unwrap());
+        assert_eq!(answer.error_code, ErrorCode::NONE);
+        answer.base_offset
+    }
+
+    fn add_partition(&mut self) {
+        let topics = vec![CreatePartitionsTopic {
+            name: "orders".into(),
+            count: 2,
+            assignments: None,
+            ..Default::default()
+        }];
+        let answer =
+            self.admin.call(3, &CreatePartitionsRequest { topics, timeout_ms: 60_000, ..Default::default() });
+        assert_eq!(answer.results[0].error_code, ErrorCode::NONE);
+    }
+
+    fn recreate(&mut self) {
+        assert_eq!(ordered_topics::delete(&mut self.admin, &["orders"]), [ErrorCode::NONE]);
+        self.orders = create(&mut self.admin, "orders", 1);
+    }
+
+    /// The group's offset in a partition of `orders`, as a monitor sees it.
+    fn offset(&mut self, partition: i32) -> i64 {
+        committed(&mut self.admin, GROUP, &self.orders, partition)
+    }
+
+    #[track_caller]
+    fn await_offset(&mut self, expected: i64) {
+        assert!(eventually(|| self.offset(0) == expected), "the offset is {}", self.offset(0));
+    }
+
+    /// Starts a consumer with `latest` that finds no offset, and waits until the group has its position.
+    #[track_caller]
+    fn start_at_end(&mut self, end: i64) -> (TestClient, Member) {
+        let mut consumer = self.connect();
+        let member = join(&mut consumer, "");
+        assert_eq!(committed(&mut consumer, GROUP, &self.orders, 0), NO_OFFSET);
+        assert_eq!(list(&mut consumer, LATEST), end);
+        assert_eq!(self.fetch(&mut consumer, end), ErrorCode::NONE);
+        self.await_offset(end);
+        (consumer, member)
+    }
+
+    fn fetch(&self, client: &mut TestClient, offset: i64) -> ErrorCode {
+        old_formats::fetch(client, 12, &self.orders, offset).error_code
+    }
+
+    /// A new connection of the consumer, whose fetch was out of range.
+    #[track_caller]
+    fn out_of_range_at(&self, offset: i64) -> TestClient {
+        let mut consumer = self.connect();
+        assert_eq!(self.fetch(&mut consumer, offset), ErrorCode::OFFSET_OUT_OF_RANGE);
+        consumer
+    }
+
+    /// Waits until the group has noted all earlier questions for missing topics. It notes them in their order.
+    fn await_questions(&mut self, group: &str, marker: &'static str) {
+        let mut consumer = self.connect();
+        ask_for_coordinator(&mut consumer, group);
+        ask_for_missing(&mut consumer, marker);
+        let marker = create(&mut self.admin, marker, 1);
+        assert!(eventually(|| committed(&mut self.admin, group, &marker, 0) == 0));
+    }
+}
+
+/// Joins the group as its only member, for half an hour. With the id of that member, it is a rebalance.
+fn join(client: &mut TestClient, member_id: &str) -> Member {
+    let request = JoinGroupRequest { session_timeout_ms: 1_800_000, ..members::joining(GROUP, member_id) };
+    members::alone_as(client, GROUP, request)
+}
+
+fn leave(client: &mut TestClient, member: &Member) {
+    let request =
+        LeaveGroupRequest { group_id: GROUP.into(), member_id: member.id.clone(), ..Default::default() };
+    assert_eq!(client.call(1, &request).error_code, ErrorCode::NONE);
+}
+
+/// Asks for an offset of partition 0 of `orders`.
+fn list(client: &mut TestClient, timestamp: i64) -> i64 {
+    let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: "orders".into(), partitions, ..Default::default() }];
+    let answer = client.call(7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+    assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NONE);
+    answer.topics[0].partitions[0].offset
+}
+
+fn ask_for_coordinator(client: &mut TestClient, group: &str) {
+    let answer = client.call(3, &FindCoordinatorRequest { key: group.into(), ..Default::default() });
+    assert_eq!(answer.error_code, ErrorCode::NONE);
+}
+
+fn ask_for_missing(client: &mut TestClient, topic: &str) {
+    let topics = Some(vec![MetadataRequestTopic { name: Some(topic.into()), ..Default::default() }]);
+    let answer =
+        client.call(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() });
+    assert_eq!(answer.topics[0].error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+}
+
+#[test]
+fn a_topic_or_partition_that_is_younger_than_a_subscription_starts_at_its_first_record() {
+    for is_classic in [true, false] {
+        let mut site = Site::new();
+        site.write(0, 3);
+        let (mut consumer, topics) = (site.connect(), ["orders", "later"]);
+        if is_classic {
+            let protocols = vec![members::protocol("range", members::subscription(&topics))];
+            members::alone_as(
+                &mut consumer,
+                GROUP,
+                JoinGroupRequest { protocols, ..members::joining(GROUP, "") },
+            );
+        } else {
+            members::enter(&mut consumer, GROUP, "m", &topics);
+        }
+        site.add_partition();
+        site.write(1, 3);
+        let later = create(&mut site.admin, "later", 1);
+        produce(&mut site.admin, 9, &later, 0, &batch(&["first"]));
+        let starts = [(&site.orders, 0), (&site.orders, 1), (&later, 0)];
+        assert_eq!(
+            starts.map(|(topic, index)| committed(&mut consumer, GROUP, topic, index)),
+            [NO_OFFSET, 0, 0]
+        );
+    }
+}
+
+#[test]
+fn a_partition_that_is_younger_than_a_commit_starts_at_its_first_record_that_exists() {
+    let mut site = Site::new();
+    commit_one(&mut site.admin, GROUP, &site.orders, 0, 0);
+    site.add_partition();
+    site.write(1, 5);
+    assert_eq!(site.offset(1), 0);
+    delete_records::delete(&mut site.admin, 2, "orders", &[(1, 2)]);
+    assert_eq!(site.offset(1), 2);
+    assert_eq!(committed(&mut site.admin, "other", &site.orders, 1), NO_OFFSET);
+}
+
+#[test]
+fn a_consumer_that_waits_for_its_topic_outside_its_group_gets_the_first_record_and_is_not_listed() {
+    for is_topic_first in [true, false] {
+        let mut site = Site::new();
+        let mut consumer = site.connect();
+        if is_topic_first {
+            ask_for_missing(&mut consumer, "later");
+            ask_for_coordinator(&mut consumer, GROUP);
+        } else {
+            ask_for_coordinator(&mut consumer, GROUP);
+            ask_for_missing(&mut consumer, "later");
+        }
+        let store = site.broker.storage().groups();
+        assert!(eventually(|| block_thread_on(store.load_group(GROUP)).unwrap().is_some()));
+        assert_eq!(site.admin.call(4, &ListGroupsRequest::default()).groups, []);
+
+        let later = create(&mut site.admin, "later", 1);
+        produce(&mut site.admin, 9, &later, 0, &batch(&["first"]));
+        members::enter(&mut consumer, GROUP, "m", &["later"]);
+        assert_eq!(committed(&mut consumer, GROUP, &later, 0), 0);
+    }
+}
+
+#[test]
+fn a_connection_that_asks_for_several_groups_waits_for_no_topic() {
+    let mut site = Site::new();
+    let (mut tool, groups) = (site.connect(), [(GROUP, "marker-1"), ("shipping", "marker-2")]);
+    groups.iter().for_each(|(group, _)| ask_for_coordinator(&mut tool, group));
+    ask_for_missing(&mut tool, "later");
+    let later = create(&mut site.admin, "later", 1);
+    for (group, marker) in groups {
+        site.await_questions(group, marker);
+        assert_eq!(committed(&mut site.admin, group, &later, 0), NO_OFFSET, "{group}");
+    }
+}
+
+#[test]
+fn a_connection_that_may_not_read_the_group_or_the_topic_waits_for_nothing() {
+    for (kind, name) in [(ResourceKind::Group, GROUP), (ResourceKind::Topic, "later")] {
+        let mut site = Site::with(&[
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "allow.everyone.if.no.acl.found=true",
+        ]);
+        let allow = |admin: &mut TestClient, operation: Operation| {
+            let creations = vec![AclCreation {
+                resource_type: kind.code(),
+                resource_name: name.into(),
+                resource_pattern_type: Pattern::Literal.code(),
+                principal: "User:*".into(),
+                host: "*".into(),
+                operation: operation.code(),
+                permission_type: Permission::Allow.code(),
+                ..Default::default()
+            }];
+            let answer = admin.call(3, &CreateAclsRequest { creations, ..Default::default() });
+            assert_eq!(answer.results[0].error_code, ErrorCode::NONE);
+        };
+        allow(&mut site.admin, Operation::Describe);
+        let mut stranger = site.connect();
+        ask_for_coordinator(&mut stranger, GROUP);
+        ask_for_missing(&mut stranger, "later");
+
+        allow(&mut site.admin, Operation::Read);
+        site.await_questions(GROUP, "marker");
+        let later = create(&mut site.admin, "later", 1);
+        assert_eq!(committed(&mut site.admin, GROUP, &later, 0), NO_OFFSET, "{name}");
+    }
+}
+
+#[test]
+fn a_restart_begins_a_quiet_partition_where_the_first_member_began() {
+    let mut site = Site::new();
+    site.add_partition();
+    site.write(0, 3);
+    let (mut consumer, member) = site.start_at_end(3);
+    let commit = members::committing(9, GROUP, &site.orders, vec![members::offset(1, 0)]);
+    assert_eq!(
+        members::commit(&mut consumer, 9, &members::committing_as(&member, commit)),
+        [(1, ErrorCode::NONE)]
+    );
+    leave(&mut consumer, &member);
+    site.write(0, 4);
+    site.wait(3600);
+    let mut successor = site.connect();
+    join(&mut successor, "");
+    assert_eq!(committed(&mut successor, GROUP, &site.orders, 0), 3);
+}
+
+#[test]
+fn a_reset_after_lost_records_leads_to_the_first_record_for_five_minutes() {
+    let site = Site::with_lost_records();
+    let mut consumer = site.out_of_range_at(2);
+    assert_eq!(list(&mut consumer, LATEST), 5);
+    site.wait(299);
+    assert_eq!(list(&mut consumer, LATEST), 5);
+    site.wait(1);
+    assert_eq!(list(&mut consumer, LATEST), 10);
+}
+
+#[test]
+fn the_other_connections_of_a_client_share_its_reset_for_ten_seconds() {
+    let site = Site::with_lost_records();
+    let _consumer = site.out_of_range_at(2);
+    site.wait(9);
+    assert_eq!(list(&mut site.connect(), LATEST), 5);
+    site.wait(1);
+    assert_eq!(list(&mut site.connect(), LATEST), 10);
+}
+
+#[test]
+fn a_member_that_gives_up_its_commit_to_reset_leaves_its_successor_the_first_record() {
+    let mut site = Site::with_lost_records();
+    let mut consumer = site.connect();
+    let member = join(&mut consumer, "");
+    let mut fetcher = site.out_of_range_at(2);
+    let commit = members::committing(9, GROUP, &site.orders, vec![members::offset(0, NO_OFFSET)]);
+    members::commit(&mut consumer, 9, &members::committing_as(&member, commit));
+    assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
+    assert_eq!(list(&mut consumer, LATEST), 5);
+    assert_eq!(site.fetch(&mut fetcher, 5), ErrorCode::NONE);
+    site.await_offset(5);
+    leave(&mut consumer, &member);
+    assert_eq!(site.offset(0), 5);
+}
+
+#[test]
+fn a_reset_from_a_position_of_a_deleted_topic_leads_to_the_first_record() {
+    let mut site = Site::new();
+    site.write(0, 10);
+    site.recreate();
+    site.write(0, 4);
+    assert_eq!(list(&mut site.out_of_range_at(11), LATEST), 4);
+    assert_eq!(list(&mut site.out_of_range_at(10), LATEST), 0);
+}
+
+#[test]
+fn a_successful_fetch_ends_a_reset() {
+    let site = Site::with_lost_records();
+    let mut consumer = site.out_of_range_at(2);
+    assert_eq!(site.fetch(&mut consumer, 5), ErrorCode::NONE);
+    assert_eq!([list(&mut consumer, LATEST), list(&mut site.connect(), LATEST)], [10, 10]);
+}
+
+#[test]
+fn only_a_member_that_uses_sarama_gets_its_commit_raised_to_the_first_record() {
+    let site = Site::with_lost_records();
+    let offset = |client_id, software: &str| {
+        let mut client = site.broker.client().named(client_id);
+        let versions = ApiVersionsRequest {
+            client_software_name: software.into(),
+            client_software_version: "1.45.0".into(),
+            ..Default::default()
+        };
+        assert_eq!(client.call(3, &versions).error_code, ErrorCode::NONE);
+        committed(&mut client, GROUP, &site.orders, 0)
+    };
+    join(&mut site.connect(), "");
+    assert_eq!(offset("consumer", "sarama"), 5);
+    assert_eq!([offset("monitor", "sarama"), offset("consumer", "librdkafka")], [2, 2]);
+}
+
+#[test]
+fn a_stopped_group_keeps_its_offsets_by_default() {
+    let mut site = Site::new();
+    commit_one(&mut site.admin, GROUP, &site.orders, 0, 0);
+    // The sweep comes to this group later, and its client has asked for a retention.
+    let request = members::committing(2, "short-lived", &site.orders, vec![members::offset(0, 0)]);
+    members::commit(&mut site.admin, 2, &OffsetCommitRequest { retention_time_ms: 1000, ..request });
+    site.wait(30 * 86_400);
+    assert!(eventually(|| committed(&mut site.admin, "short-lived", &site.orders, 0) == NO_OFFSET));
+    assert_eq!(site.offset(0), 0);
+}
+
+#[test]
+fn a_set_retention_of_offsets_waits_while_a_stopped_group_has_unread_records() {
+    let mut site = Site::with(&["offsets.retention.minutes=1"]);
+    site.write(0, 5);
+    commit_one(&mut site.admin, GROUP, &site.orders, 0, 4);
+    // The sweep comes to this group later.
+    commit_one(&mut site.admin, "finished", &site.orders, 0, 5);
+    site.wait(3600);
+    assert!(eventually(|| committed(&mut site.admin, "finished", &site.orders, 0) == NO_OFFSET));
+    assert_eq!(site.offset(0), 4);
+
+    delete_records::delete(&mut site.admin, 2, "orders", &[(0, 5)]);
+    assert!(eventually(|| {
+        site.wait(600);
+        site.offset(0) == NO_OFFSET
+    }));
+}
+
+#[test]
+fn a_topic_can_be_deleted_on_a_full_disk_and_its_group_starts_the_next_at_its_first_record() {
+    let dir = scratch_dir();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    let old = create(&mut client, "orders", 1);
+    produce(&mut client, 9, &old, 0, &batch(&["read", "unread"]));
+    commit_one(&mut client, GROUP, &old, 0, 1);
+    broker.storage().simulate_full_disk(true);
+    assert_eq!(
+        produce(&mut client, 9, &old, 0, &batch(&["refused"])).error_code,
+        ErrorCode::KAFKA_STORAGE_ERROR
+    );
+    assert_eq!(ordered_topics::delete(&mut client, &["orders"]), [ErrorCode::NONE]);
+    drop((client, broker));
+
+    let setup = Setup { seed: 2, ..Default::default() };
+    let broker = TestBroker::in_directory_with(dir.path(), &setup);
+    let mut client = broker.client();
+    let new = create(&mut client, "orders", 1);
+    produce(&mut client, 9, &new, 0, &batch(&["first", "second"]));
+    assert_eq!(committed(&mut client, GROUP, &new, 0), 0);
+}
+
+#[test]
+fn a_consumer_that_never_commits_tails_from_the_end_after_each_start() {
+    let mut site = Site::new();
+    for end in [3, 6, 9] {
+        site.write(0, 3);
+        let (mut consumer, member) = site.start_at_end(end);
+        leave(&mut consumer, &member);
+    }
+}
+
+#[test]
+fn a_consumer_that_never_commits_repeats_at_most_a_minute_at_a_rebalance() {
+    let mut site = Site::new();
+    site.write(0, 3);
+    let (mut consumer, member) = site.start_at_end(3);
+    // The minute begins with the first record.
+    site.wait(600);
+    site.write(0, 4);
+    for (seconds, expected) in [(59, 3), (2, NO_OFFSET)] {
+        site.wait(seconds);
+        join(&mut consumer, &member.id);
+        assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), expected);
+    }
+}
+
+#[test]
+fn a_member_with_earliest_skips_nothing_even_if_another_reader_has_its_client_id() {
+    let mut site = Site::new();
+    site.write(0, 3);
+    let mut consumer = site.connect();
+    let member = join(&mut consumer, "");
+    assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
+    let mut other_reader = site.connect();
+    assert_eq!(list(&mut other_reader, LATEST), 3);
+    assert_eq!(site.fetch(&mut other_reader, 3), ErrorCode::NONE);
+    site.await_offset(3);
+
+    assert_eq!(list(&mut consumer, EARLIEST), 0);
+    assert_eq!(site.fetch(&mut consumer, 0), ErrorCode::NONE);
+    site.await_offset(NO_OFFSET);
+    join(&mut consumer, &member.id);
+    assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
+}
+
+#[test]
+fn a_member_with_none_finds_no_offset_at_each_start_even_in_an_empty_partition() {
+    let mut site = Site::new();
+    site.add_partition();
+    site.write(0, 3);
+    for _ in 0..2 {
+        let mut consumer = site.connect();
+        let member = join(&mut consumer, "");
+        assert_eq!([0, 1, 0, 1].map(|it| committed(&mut consumer, GROUP, &site.orders, it)), [NO_OFFSET; 4]);
+        leave(&mut consumer, &member);
+    }
+}
+
+#[test]
+fn a_member_with_none_gets_its_error_after_lost_records() {
+    let site = Site::with_lost_records();
+    let mut consumer = site.connect();
+    join(&mut consumer, "");
+    for _ in 0..2 {
+        assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), 2);
+        assert_eq!(site.fetch(&mut consumer, 2), ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+}
+
+#[test]
+fn a_seek_beyond_the_end_resets_to_the_end() {
+    let site = Site::with_lost_records();
+    assert_eq!(list(&mut site.out_of_range_at(11), LATEST), 10);
+}
+
+#[test]
+fn the_offsets_of_a_transaction_win_over_a_position() {
+    for (commits, expected) in [(true, 5), (false, 3)] {
+        let mut site = Site::new();
+        site.write(0, 3);
+        let (mut consumer, _) = site.start_at_end(3);
+        site.write(0, 4);
+        let producer = Producer::start(&mut site.admin, "tx");
+        assert_eq!(site.admin.call(3, &producer.adding_offsets(GROUP)).error_code, ErrorCode::NONE);
+        let answer = site.admin.call(3, &producer.committing(GROUP, "orders", 5));
+        assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NONE);
+
+        let topic = OffsetFetchRequestTopic {
+            name: "orders".into(),
+            partition_indexes: vec![0],
+            ..Default::default()
+        };
+        let request = OffsetFetchRequest {
+            group_id: GROUP.into(),
+            topics: Some(vec![topic]),
+            require_stable: true,
+            ..Default::default()
+        };
+        let mut stable_offset = || {
+            let answer = consumer.call(7, &request).topics.remove(0).partitions.remove(0);
+            (answer.error_code, answer.committed_offset)
+        };
+        assert_eq!(stable_offset(), (ErrorCode::UNSTABLE_OFFSET_COMMIT, NO_OFFSET));
+        producer.end(&mut site.admin, 3, commits).unwrap();
+        assert!(eventually(|| stable_offset().0 == ErrorCode::NONE));
+        assert_eq!(stable_offset().1, expected);
+    }
+}
+
+#[test]
+fn a_recreated_topic_begins_at_offset_0() {
+    let mut site = Site::with_lost_records();
+    site.recreate();
+    assert_eq!([list(&mut site.admin, EARLIEST), list(&mut site.admin, LATEST), site.write(0, 3)], [0; 3]);
+    assert_eq!(site.offset(0), 0);
+}
+
+#[test]
+fn a_question_for_both_bounds_and_other_clients_see_the_true_end_during_a_reset() {
+    let mut site = Site::with_lost_records();
+    let mut consumer = site.out_of_range_at(2);
+    for client in [&mut site.connect(), &mut consumer] {
+        assert_eq!([list(client, EARLIEST), list(client, LATEST)], [5, 10]);
+    }
+    assert_eq!([list(&mut site.admin, LATEST), site.offset(0)], [10, 2]);
+    assert_eq!(list(&mut consumer, LATEST), 5);
+}
