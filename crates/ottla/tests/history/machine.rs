@@ -110,9 +110,10 @@ pub fn check_sealing(options: &Options, has_sealed: bool) {
     assert!(has_sealed || options.sorting == Sorting::ByLoad, "the broker has sealed no records");
 }
 
-struct ClockAhead {
-    real: SystemClock,
-    ahead: ManualClock,
+/// The time of the system, plus the time by which a test has advanced `ahead`.
+pub struct ClockAhead {
+    pub real: SystemClock,
+    pub ahead: ManualClock,
 }
 
 impl Clock for ClockAhead {

@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod default_consumers;
 mod disk;
 mod network;
 
