@@ -219,11 +219,11 @@ fn a_deletion_cancels_the_letters_and_retries_that_were_on_their_way() {
 /// A group that `ottla queue create` has not set up, and whose first job has failed.
 fn plain_group(bootstrap: impl ToString) -> Shell {
     let shell = Shell::new(bootstrap);
-    let begin = "ottla topic create q -p 1 >out; ottla group reset-offsets q --share -t q --to 0 -y >out";
+    let begin = "ottla topic create q -p 1 >out; ottla group reset-offsets q --share -t q --to 0 -y &>out";
     shell.check(&format!("{begin}; ottla queue dead-letters q"), "The queue has no open dead letters.");
     shell.check(LIST, "q\tno workers\t0\t0\t0\t0");
     let fail = format!("echo a | ottla produce q -q; {WORK} --reject-on 1 -- false >out");
-    shell.check(&format!("{fail}; eventually '{LETTERS} 2>log | grep 0:0'"), "0:0\t1\texit code 1\ta");
+    shell.check(&format!("{fail}; eventually '{LETTERS} | grep 0:0'; {LETTERS}"), "0:0\t1\texit code 1\ta");
     shell
 }
 

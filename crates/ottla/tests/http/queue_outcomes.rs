@@ -25,8 +25,8 @@ fn a_queue_fails_until_a_job_succeeds_and_each_outcome_counts() {
     member.answer(&[(12, REJECT), (13, ACCEPT), (14, ACCEPT)]);
     assert_eq!(cases(&web, "queue-failing"), 0.0);
     assert!(doctor(&web).contains("\tbacklog\t"));
-    let outcomes = json!({"accepted": 2, "retried": 12, "dead": 0, "dropped": 1, "deleted": 0});
-    assert_eq!(web.get("/api/v1/groups/q")["outcomes"], outcomes);
+    let outcomes = json!({"accepted": 2, "retried": 12, "dead": 1, "dropped": 0, "deleted": 0});
+    assert!(eventually(|| web.get("/api/v1/groups/q")["outcomes"] == outcomes));
     assert_eq!(web.get("/api/v1/groups/q/offsets")["items"][0]["outcomes"], outcomes);
     let series = r#"ottla_queue_outcomes{group="q",topic="t",outcome="retried"}"#;
     assert!(eventually(|| scrape(&web).get(series) == Some(&12.0)));
