@@ -11,7 +11,7 @@ use std::{
 use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, ProducerInstance, Sequence, TimestampMs};
 use ottla_storage::{
     Access, BLOCK, CleanerPace, Clock, Compaction, Disk, DiskFile, FileKind, Log, LogSettings, ManualClock,
-    SeededRandom, Storage, SyncError, SystemClock, deletion_notes,
+    ReadError, ReadRequest, SeededRandom, Storage, SyncError, SystemClock, deletion_notes,
 };
 use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
 use ottla_sweep::sample_or_full;
@@ -435,6 +435,28 @@ async fn a_large_segment_on_a_full_disk_keeps_its_end_even_if_the_broker_stops_b
         assert_eq!(small.offsets(0).await, Vec::from_iter(start..512));
         small.store.close();
     }
+}
+
+#[tokio::test]
+async fn a_slow_reader_gets_no_zeros_from_the_freed_start_of_a_segment() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), SmallDisk::on(RealDisk::new(false)));
+    disk.state.lock().real_root = Some(dir.path().into());
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
+    let mut small = SmallStore::open(SimDisk::recording(dir.path()), disk, clock, 1, &limited());
+    small.write(0, 7 * BATCHES).await;
+    let log = small.logs[0].clone();
+    let mut origin = log.clone().read(ReadRequest::new(Offset::ZERO, 100_000)).await.unwrap().origin;
+    log.release_files(&mut origin);
+    assert_eq!(log.clone().read_again(origin.clone(), 1000, 10).await.unwrap(), [b'v'; 10][..]);
+    let written = small.disk.used();
+    small.disk.state.lock().foreign_bytes = SIZE - written;
+    assert!(eventually(|| {
+        small.check_every(Duration::from_secs(6));
+        small.disk.used() < SIZE - MIB / 2
+    }));
+    let again = log.read_again(origin, 1000, 10).await;
+    assert!(matches!(again, Err(ReadError::OutOfRange { .. })), "{again:?}");
+    small.store.close();
 }
 
 #[tokio::test]
