@@ -242,7 +242,7 @@ fn a_plain_group_that_becomes_a_queue_keeps_its_letters_without_a_limit() {
     let shell = plain_group(broker.address());
     shell.check(&format!("ottla queue create q >out; {LETTERS}"), "0:0\t1\texit code 1\ta");
     assert_eq!(broker.broker().topics().named("dlq.q").unwrap().settings.retention_age, None);
-    shell.check("ottla apply --export >file; ottla apply file >out; grep -c source file", "0\n[exit 1]");
+    shell.check("ottla apply --export >file; ottla apply file &>out; grep -c source file", "0\n[exit 1]");
 }
 
 #[test]
