@@ -220,7 +220,7 @@ pub(super) fn with_interests(row: GroupRow, interests: &Interests) -> GroupRow {
 }
 
 /// Undoes [`with_interests`].
-pub(super) fn split_interests(row: &GroupRow) -> Result<(GroupRow, Interests), UnreadableGroup> {
+pub(crate) fn split_interests(row: &GroupRow) -> Result<(GroupRow, Interests), UnreadableGroup> {
     let split = |WithInterests { interests, rest }: WithInterests<Interests>| {
         let state = if interests.is_some() { serde_json::to_vec(&rest)?.into() } else { row.state.clone() };
         Ok((GroupRow { state, ..row.clone() }, interests.unwrap_or_default()))

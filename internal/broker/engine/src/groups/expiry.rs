@@ -13,7 +13,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use ottla_coordinator::{consumer::Topics as _, share::ShareGroup};
 use ottla_lean::SortedSet;
-use ottla_records::{Offset, TimestampMs, TopicId};
+use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, OffsetKey, OffsetRow, StateStoreError,
 };
@@ -29,7 +29,7 @@ use crate::{
     Topic,
     internal::MARK_PREFIX,
     losses::{self, offsets_of},
-    positions::{Interests, Start, StoppedGroups},
+    positions::{Interests, StoppedGroups},
 };
 
 /// How many groups one call to the store returns.
@@ -216,12 +216,11 @@ impl Sweep<'_> {
 
     /// Whether records of a topic may wait for the group.
     async fn has_unread(&self, reading: &Reading, topic: &Topic) -> bool {
-        let position = |index| match reading.interests.start(topic, index, None)? {
-            Start::FirstRecord => Some((topic.offset_key(index), Offset::ZERO)),
-            Start::Position { offset, .. } => Some((topic.offset_key(index), offset)),
-            Start::Open => None,
-        };
-        let positions = (0..topic.partitions.len() as i32).filter_map(position).collect();
+        let positions = reading
+            .interests
+            .positions_in(topic)
+            .map(|(index, offset)| (topic.offset_key(index), offset))
+            .collect();
         let (env, Reading { offsets, has_had_members, .. }) = (&self.groups.parts().env, reading);
         losses::has_unread(env, topic, offsets, positions, *has_had_members).await
     }

@@ -133,6 +133,17 @@ impl Interests {
         }
     }
 
+    /// The partitions of a topic in which the group has a position, with its offset.
+    pub(crate) fn positions_in<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = (i32, Offset)> + 'a {
+        (0..topic.partitions.len() as i32).filter_map(|partition| {
+            match self.start(topic, partition, None)? {
+                Start::FirstRecord => Some((partition, Offset::ZERO)),
+                Start::Position { offset, .. } => Some((partition, offset)),
+                Start::Open => None,
+            }
+        })
+    }
+
     /// Gives the group a position. An earlier one stays if it is lower.
     pub(crate) fn set(
         &mut self,

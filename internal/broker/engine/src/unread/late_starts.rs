@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_storage::{GroupListing, StateStoreError};
 
 use super::{
-    places::{Members, Place},
+    places::Members,
     review::{Pass, Reviewer},
 };
 use crate::{
@@ -25,15 +25,17 @@ impl Reviewer<'_> {
     pub(super) async fn excuse_late_members(
         &self,
         group: &GroupListing,
-        places: &[Place],
         pass: &Pass,
     ) -> Result<(), StateStoreError> {
-        let logs = places.iter().map(|it| it.log().id()).filter(|it| pass.late_starts.contains_key(it));
-        let logs = Vec::from_iter(logs);
-        if !logs.is_empty()
+        if !pass.late_starts.is_empty()
             && let Some(members) = Members::load(self.broker, &self.settings, group).await?
         {
-            for log in logs {
+            let topics = self.broker.topics();
+            let logs = topics
+                .all()
+                .filter(|it| members.subscription.may_have(&it.name))
+                .flat_map(|it| &it.partitions);
+            for log in logs.map(|it| it.id()).filter(|it| pass.late_starts.contains_key(it)) {
                 for skip in pass.late_starts[&log].iter().filter(|it| members.fetchers.contains(&it.fetcher))
                 {
                     self.broker.env().fetch_positions.take_late_start(log, skip.fetcher);

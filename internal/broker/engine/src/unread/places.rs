@@ -1,6 +1,10 @@
 //! Reads where a group stands in the partitions that this broker leads.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_lean::LeanSort;
 use ottla_records::{Offset, TimestampMs};
@@ -9,7 +13,7 @@ use ottla_storage::{GroupKind, GroupListing, Log, StateStoreError};
 use crate::{
     Broker, Topic,
     fetch_positions::Fetcher,
-    groups::{GroupSettings, Subscription, stored_subscription},
+    groups::{GroupSettings, Subscription, split_interests, stored_subscription},
     losses::{offsets_of, uncommitted_since},
     notebook::GroupKey,
 };
@@ -131,7 +135,30 @@ async fn of_group(broker: &Broker, group: &GroupListing) -> Result<Vec<Place>, S
             places.push(Place { topic: topic.clone(), partition, stand });
         }
     }
+    if group.kind.is_some() && !group.has_members {
+        add_positions(broker, &group.id, &mut places).await?;
+    }
     Ok(places)
+}
+
+/// Adds the positions of a stopped group in the topics that lack its commits, such as one that was created again. They count like commits.
+async fn add_positions(broker: &Broker, group: &str, places: &mut Vec<Place>) -> Result<(), StateStoreError> {
+    let stored = broker.storage().groups().load_group(group).await?;
+    // The coordinator reports an unreadable group.
+    let stored = stored.and_then(|it| split_interests(&it.row).ok());
+    let Some((row, interests)) = stored.filter(|(_, it)| it.has_committed()) else { return Ok(()) };
+    let (topics, at) = (broker.topics(), row.empty_since.unwrap_or(TimestampMs(0)));
+    let committed: HashSet<_> = places.iter().map(|it| it.topic.id).collect();
+    for topic in interests.names().filter_map(|it| topics.named(it)).filter(|it| !committed.contains(&it.id))
+    {
+        let place = |(partition, offset)| Place {
+            topic: topic.clone(),
+            partition,
+            stand: Stand::Committed { offset, at },
+        };
+        places.extend(interests.positions_in(topic).map(place));
+    }
+    Ok(())
 }
 
 async fn of_queue(broker: &Broker, group: &str) -> Result<Vec<Place>, StateStoreError> {

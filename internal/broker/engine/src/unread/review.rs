@@ -171,7 +171,7 @@ impl<'a> Reviewer<'a> {
             for (group, places) in page.iter().zip(join_all(reading).await) {
                 let places = places?;
                 pass.cost += TIME_PER_GROUP + TIME_PER_PLACE * places.len() as u32;
-                self.excuse_late_members(group, &places, pass).await?;
+                self.excuse_late_members(group, pass).await?;
                 self.judge_group(group, &places, pass).await?;
             }
         }

@@ -201,11 +201,10 @@ fn an_unreadable_group_is_a_server_error() {
     let stored = broker.storage().groups().change_groups(vec![GroupChange::PutGroup(row)]);
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(stored).unwrap();
     check_all(&mut client, "broken", &topic, ErrorCode::UNKNOWN_SERVER_ERROR);
-    // Clients that need not be members can still read its offsets.
+    // Clients that need not be members can still list its offsets. Its positions are unknown, and -1 could make a consumer skip.
     check_fetch(&mut client, "broken", |version| match version {
-        9.. => ErrorCode::UNKNOWN_SERVER_ERROR,
-        0 => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        _ => ErrorCode::NONE,
+        8 => ErrorCode::NONE,
+        _ => ErrorCode::UNKNOWN_SERVER_ERROR,
     });
     // Other groups are not affected.
     alone(&mut client, "readers");

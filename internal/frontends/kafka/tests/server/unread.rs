@@ -272,6 +272,25 @@ fn a_running_group_begins_a_topic_that_was_created_again_at_its_start_even_after
 }
 
 #[test]
+fn a_stopped_group_is_judged_by_its_position_in_a_topic_that_was_created_again() {
+    let dir = scratch_dir();
+    let mut site = Site::new(dir.path());
+    let topic = create(&mut site.client, "orders", 1);
+    commit_one(&mut site.client, "billing", &topic, 0, 0);
+    delete_orders(&mut site);
+    let topic = create(&mut site.client, "orders", 1);
+    site.produce(&topic, 50);
+    site.wait(6);
+    assert_eq!(site.subjects("group-stuck"), ["billing"]);
+    delete(&mut site.client, 1, "orders", &[(0, 20)]);
+    site.wait(1);
+    assert_eq!(
+        site.broker.cases("records-lost"),
+        ["billing: a request has deleted 20 unread records of topic orders"]
+    );
+}
+
+#[test]
 fn an_old_position_in_a_new_topic_is_a_loss_unless_the_consumer_or_its_group_goes_back() {
     for case in ["goes on", "goes back", "is a member"] {
         let dir = scratch_dir();
