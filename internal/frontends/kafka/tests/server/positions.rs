@@ -248,6 +248,24 @@ fn a_consumer_that_waits_for_its_topic_outside_its_group_gets_the_first_record_a
 }
 
 #[test]
+fn an_awaited_topic_keeps_its_first_record_for_a_group_that_returns_days_after_its_creation() {
+    let mut site = Site::new();
+    commit_one(&mut site.admin, GROUP, &site.orders, 0, 0);
+    let mut consumer = site.connect();
+    ask_for_coordinator(&mut consumer, GROUP);
+    ask_for_missing(&mut consumer, "later");
+    site.await_questions(GROUP, "marker");
+    let member = join(&mut consumer, "");
+    leave(&mut consumer, &member);
+    join(&mut consumer, "");
+    let later = create(&mut site.admin, "later", 1);
+    produce(&mut site.admin, 9, &later, 0, &batch(&["first"]));
+    site.wait(2 * 86_400);
+    join(&mut consumer, "");
+    assert_eq!(committed(&mut consumer, GROUP, &later, 0), 0);
+}
+
+#[test]
 fn a_connection_that_asks_for_several_groups_waits_for_no_topic() {
     let mut site = Site::new();
     let (mut tool, groups) = (site.connect(), [(GROUP, "marker-1"), ("shipping", "marker-2")]);

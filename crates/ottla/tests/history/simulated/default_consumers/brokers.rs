@@ -18,8 +18,8 @@ use crate::history::{machine::ClockAhead, run::Dice};
 const CLUSTER_SIZE: i32 = 3;
 /// The storages wait for their next check in simulated time, which is slow to pass.
 const RETENTION_INTERVAL: Duration = Duration::from_millis(500);
-/// A broker has stored the start of a member after this time.
-const STORING_TIME: Duration = Duration::from_millis(200);
+/// Many round trips to the slowest database.
+const NEWS_TIME: Duration = Duration::from_millis(300);
 
 pub struct Brokers {
     pub clock: Arc<ClockAhead>,
@@ -43,7 +43,7 @@ impl Brokers {
         let (cluster, thread) =
             (SimCluster::spreading_partitions(), RuntimeThread::start("cluster").unwrap());
         cluster.set_faults(Faults {
-            latency: Duration::from_millis(dice.pick(&[0, 1, 5])),
+            latency: Duration::from_millis(dice.pick(&[0, 1, 5, 20])),
             ..Faults::default()
         });
         let mut brokers =
@@ -65,10 +65,15 @@ impl Brokers {
         thread::park_timeout(2 * RETENTION_INTERVAL);
     }
 
+    /// Waits until the brokers have stored where members began, and know all topics.
+    pub fn await_news(&self) {
+        thread::park_timeout(NEWS_TIME);
+    }
+
     /// A single broker loses its power, and starts again. In a cluster, the others take over.
     pub fn kill(&mut self, dice: &Dice) {
         self.start_missing(dice);
-        thread::park_timeout(STORING_TIME);
+        self.await_news();
         match &mut self.site {
             Site::One(machine) => {
                 let recording = machine.take().unwrap().stop();

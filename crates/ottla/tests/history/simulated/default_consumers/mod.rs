@@ -32,7 +32,8 @@ use super::start_log;
 use crate::history::run::Dice;
 
 const TOPICS: [&str; 3] = ["orders", "payments", "visits"];
-const GROUPS: [(&str, Library, Protocol); 6] = [
+const GROUPS: [(&str, Library, Protocol); 7] = [
+    ("librdkafka-waiting", Library::Librdkafka, Protocol::Classic),
     ("librdkafka-classic", Library::Librdkafka, Protocol::Classic),
     ("librdkafka-consumer", Library::Librdkafka, Protocol::Consumer),
     ("java-classic", Library::Java, Protocol::Classic),
@@ -119,8 +120,10 @@ fn run(seed: u64, start: fn(&Dice) -> Brokers) {
     };
     let (applications, brokers) = (GROUPS.map(application).into(), start(dice));
     let mut run = Run { dice, applications, admin: Admin::new(), brokers };
-    // The last topic is missing at first.
     TOPICS[..2].iter().for_each(|topic| run.create(topic));
+    // The first group reads only the topic that is missing, so its member waits outside the group.
+    run.applications[0].group.topics = TOPICS[2..].into();
+    run.start_member(0);
     let mut checked = 0;
     for _ in 0..ROUNDS {
         let mut steps = Vec::from_iter(STEPS.iter().flat_map(|&(step, count)| vec![step; count]));
@@ -214,6 +217,8 @@ impl Run<'_> {
             members.push(Member::new(group, self.dice.seed()));
         }
         if first_record.is_none() {
+            // A coordinator takes a topic that it does not know yet for a younger one.
+            self.brokers.await_news();
             *first_record = Some(self.admin.next_record());
             let has_begun = self.tick_until(|all| all[index].members[0].reads_everything());
             assert!(has_begun, "group {} does not begin", GROUPS[index].0);
@@ -229,6 +234,7 @@ impl Run<'_> {
             self.admin.write(&self.brokers, topic, |partition| usize::from(partition == 0));
         }
         assert!(self.tick_until(|all| all.iter().all(may_stop)), "a group commits nothing");
+        self.brokers.await_news();
         // The first sweep after the sessions finds the groups empty, and the second finds them old.
         for time in [DAY, (days - 1) * DAY] {
             self.brokers.pass(time);
