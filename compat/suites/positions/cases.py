@@ -114,10 +114,15 @@ def empty_partitions(trial: Trial) -> None:
 
 @case("it subscribes before its topic exists", with_default_id=True)
 def missing_topic(trial: Trial, *options: str) -> None:
-    member = trial.start(QUICK_METADATA, *options)
-    # librdkafka's classic protocol reports the missing topic, and does not join.
-    member.wait(lambda: trial.broker.has_members(trial.group) or any("UNKNOWN_TOPIC" in it for it in member.printed("error")),
-                lambda: "has not subscribed")
+    member = trial.start(QUICK_METADATA, "slow=yes", *options)
+
+    def has_subscribed() -> bool:
+        if trial.client.library in ("sarama", "KafkaJS"):
+            return trial.broker.exists(trial.topic)                         # they create it before they join
+        # librdkafka's classic protocol reports the missing topic, and does not join.
+        return trial.broker.has_members(trial.group) or any("UNKNOWN_TOPIC" in it for it in member.printed("error"))
+
+    member.wait(has_subscribed, lambda: "has not subscribed")
     with member.frozen():
         trial.broker.create(trial.topic)
         unread = trial.write("unread", 10, 5, 5)

@@ -37,6 +37,7 @@ async function consume() {
   consumer.on(consumer.events.CRASH, ({ payload }) => print("error", payload.error));
   await consumer.connect();
   await consumer.subscribe({ topics, fromBeginning: options.reset === "earliest" });
+  if (options.slow) await sleep(2000);
   await consumer.run({ autoCommit: !options.commit, eachMessage: async ({ message }) => print("record", message.key) });
 }
 

@@ -8,6 +8,7 @@ Each library has a consumer program with the arguments `ADDRESS GROUP TOPIC,… 
     commit=no               it never commits
     create=no               it does not create missing topics
     refresh=MILLISECONDS    the interval between requests for metadata
+    slow=yes                it takes two seconds between its subscription and its first fetch (sarama and KafkaJS)
     ends=yes                it keeps asking for the end of partition 0 of the first topic
     join=no                 it does not join the group
 
@@ -105,6 +106,9 @@ class Broker:
     def committed(self, group: str, topic: str) -> dict[int, int]:
         found = answer(self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])).topic_partitions
         return {it.partition: it.offset for it in found if it.topic == topic and it.offset >= 0}
+
+    def exists(self, topic: str) -> bool:
+        return topic in self.admin.list_topics(timeout=PATIENCE_SECONDS).topics
 
     def has_members(self, group: str) -> bool:
         with suppress(KafkaException):

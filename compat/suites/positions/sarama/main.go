@@ -45,7 +45,7 @@ func main() {
 		go reportEnds(client, topics[0])
 	}
 	for options["join"] == "" && running.Err() == nil {
-		if err := group.Consume(running, topics, handler{seeks}); err != nil {
+		if err := group.Consume(running, topics, handler{seeks, options["slow"] != ""}); err != nil {
 			fmt.Println("error", err)
 			time.Sleep(time.Second)
 		}
@@ -82,9 +82,18 @@ func reportEnds(client sarama.Client, topic string) {
 	}
 }
 
-type handler struct{ seeks chan struct{} }
+type handler struct {
+	seeks  chan struct{}
+	isSlow bool
+}
 
-func (handler) Setup(sarama.ConsumerGroupSession) error   { return nil }
+func (h handler) Setup(sarama.ConsumerGroupSession) error {
+	if h.isSlow {
+		time.Sleep(2 * time.Second)
+	}
+	return nil
+}
+
 func (handler) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
 func (h handler) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
