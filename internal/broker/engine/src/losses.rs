@@ -353,12 +353,16 @@ async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateSt
     Ok(())
 }
 
-/// All offsets of a group, without their metadata. Those of a topic follow each other.
+/// All offsets of a group, with at most one character of their metadata. Those of a topic follow each other.
 pub(crate) async fn offsets_of(env: &Env, group: &str) -> Result<Vec<OffsetRow>, StateStoreError> {
     let (mut rows, mut from) = (Vec::new(), None);
     loop {
         let page = env.storage.groups().read_offset_page(group, from, 1000).await?;
-        rows.extend(page.rows.into_iter().map(|row| OffsetRow { metadata: String::new(), ..row }));
+        rows.extend(
+            page.rows
+                .into_iter()
+                .map(|row| OffsetRow { metadata: row.metadata.chars().take(1).collect(), ..row }),
+        );
         from = page.next;
         if from.is_none() {
             return Ok(rows);

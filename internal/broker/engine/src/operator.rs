@@ -240,12 +240,8 @@ impl Operator {
                     operator.monitor.queues.hold_for_peer(positions);
                     let _ = answer.send(Bytes::new());
                 } else if let Some(request) = body.strip_prefix(WATCH_CALL) {
-                    operator
-                        .env
-                        .consumer_watch
-                        .starts
-                        .watch_for_peer(request, operator.env.clock.monotonic());
-                    let _ = answer.send(Bytes::new());
+                    let (starts, now) = (&operator.env.consumer_watch.starts, operator.env.clock.monotonic());
+                    let _ = answer.send(starts.watch_for_peer(request, now).into());
                 } else if let Some(news) = body.strip_prefix(NEWS_CALL) {
                     operator.env.consumer_watch.outbox.add_from_peer(news, &operator.env.ownership);
                     let _ = answer.send(Bytes::new());

@@ -100,8 +100,8 @@ pub(crate) struct Session {
     pub(crate) seen_departures: Cell<Option<u32>>,
     /// Whether the producer is sent to the new leader of a partition, instead of being relayed.
     pub(crate) finds_leaders: Cell<bool>,
-    /// The client of its fetches, and the time of the first one.
-    pub(crate) first_fetch: OnceCell<(Consumer, Duration)>,
+    /// The client of its fetches.
+    pub(crate) consumer: OnceCell<Consumer>,
     /// When the broker has last noted the positions of all its fetched partitions.
     pub(crate) positions_noted_at: Cell<Option<Duration>>,
     /// Whether its latest ApiVersions request had a version that KafkaJS does not send.
@@ -147,7 +147,7 @@ impl Session {
             finds_leaders: Cell::new(false),
             greets_unlike_kafkajs: Cell::new(false),
             may_see_one_leader: Cell::new(false),
-            first_fetch: OnceCell::new(),
+            consumer: OnceCell::new(),
             positions_noted_at: Cell::new(None),
             missing_topics: RefCell::default(),
             named_zone: RefCell::new(None),

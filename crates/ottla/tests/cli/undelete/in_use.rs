@@ -170,6 +170,8 @@ fn running_members_go_back_to_the_new_records_that_they_have_skipped() {
     );
     site.change("ottla topic delete orders --yes; ottla topic create orders -p 2; seq -f new%g 5 | ottla produce orders -p 0
         echo new6 | ottla produce orders -p 1");
+    // Only a new group starts at the end.
+    site.change("ottla group delete classic consumer --yes");
     site.check(
         r#"for group in classic consumer; do
             ottla consume orders --group $group -X group.protocol=$group --from end -q > $group 2> notes &

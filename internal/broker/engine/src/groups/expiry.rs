@@ -19,14 +19,16 @@ use ottla_storage::{
 };
 
 use super::{
+    documents::split_interests,
     error::GroupError,
     group::{EMPTY, Group},
     handle::Groups,
+    offsets::are_of_consumer,
     parts::{GroupParts, awaits},
     step::Step,
 };
 use crate::{
-    Topic,
+    Topic, Topics,
     internal::MARK_PREFIX,
     losses::{self, offsets_of},
     positions::{Interests, StoppedGroups},
@@ -247,21 +249,54 @@ impl Sweep<'_> {
     }
 }
 
+/// Begins the interests of the wanted groups without members whose offsets lack them. An import and release 0.6 store such offsets.
+pub(super) async fn add_missing_interests(
+    groups: &Groups,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<(), GroupError> {
+    let (store, mut last) = (groups.store(), None::<Arc<str>>);
+    loop {
+        let page = store.list_groups(last.as_deref(), PAGE).await?;
+        let Some(end) = page.last() else { return Ok(()) };
+        last = Some(end.id.clone());
+        for group in
+            page.iter().filter(|it| !it.has_members && it.kind != Some(GroupKind::Share) && is_wanted(&it.id))
+        {
+            let stored = store.load_group(&group.id).await?;
+            if stored.is_none_or(|it| split_interests(&it.row).is_ok_and(|(_, it)| !it.has_committed())) {
+                let offsets = offsets_of(&groups.parts().env, &group.id).await?;
+                if !offsets.is_empty() {
+                    let noted = groups.ask(&group.id, move |group, step, requester| {
+                        group.note_stored_commits(&offsets, &step.context.parts.catalog.topics());
+                        drop(requester.send(Ok(())));
+                    });
+                    noted.await?;
+                }
+            }
+        }
+    }
+}
+
 impl Group {
+    fn note_stored_commits(&mut self, offsets: &[OffsetRow], topics: &Topics) {
+        if !are_of_consumer(&self.id, self.row.is_some(), offsets) {
+            return;
+        }
+        for row in offsets.iter().filter(|it| it.offset.0 >= 0) {
+            if let Some(topic) = topics.with_id(row.key.topic) {
+                self.interests.note_commit(topic, None);
+                self.interests.note_replaced(topic, row.key.partition.0);
+            }
+        }
+    }
+
     /// `offsets` are the group's commits of a moment ago. A later commit is kept, even if the group is deleted.
     fn tidy(&mut self, offsets: &[OffsetRow], step: &mut Step<'_>) {
         if self.is_share_group() {
             return;
         }
         let (topics, now) = (step.context.parts.catalog.topics(), step.context.parts.env.clock.wall().0);
-        let is_consumer = !self.id.starts_with(MARK_PREFIX);
-        for row in offsets.iter().filter(|it| is_consumer && it.offset.0 >= 0) {
-            // An import and release 0.6 store offsets without interests.
-            if let Some(topic) = topics.with_id(row.key.topic) {
-                self.interests.note_commit(topic, None);
-                self.interests.note_replaced(topic, row.key.partition.0);
-            }
-        }
+        self.note_stored_commits(offsets, &topics);
         self.follow_subscription(step);
         let is_empty = offsets.is_empty() && !self.has_members();
         self.interests.note_empty(is_empty, now);

@@ -89,7 +89,9 @@ impl Groups {
     /// Deletes a group without members, and its offsets (DeleteGroups).
     #[boxed]
     pub async fn delete(&self, group: &str) -> Result<(), GroupError> {
-        self.check_exists(group).await?;
+        if self.run_short(group, |group, _| Ok(group.interests.is_empty())).await? {
+            self.check_exists(group).await?;
+        }
         self.run(group, |group, step| {
             group.delete(step)?;
             // The offsets are deleted first. If a crash leaves a group without offsets, it can be deleted again.

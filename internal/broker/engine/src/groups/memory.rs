@@ -60,6 +60,10 @@ impl Share {
         Ok(())
     }
 
+    pub(super) fn is_half_full(&self) -> bool {
+        self.held > self.max / 2
+    }
+
     /// Updates the total after a group's size has changed from `before` to `now`.
     pub(super) fn change(&mut self, before: usize, now: usize) {
         self.held = self.held.saturating_sub(before) + now;

@@ -42,6 +42,12 @@ impl<F, S: FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F> Commit<S> {
     }
 }
 
+/// Whether commits show what a consumer reads. The marks of dead letters do not. Neither do the commits with metadata of a program
+/// that is no member, such as the mirror: it could not read a position, which has none.
+pub(super) fn are_of_consumer(group: &str, are_of_member: bool, offsets: &[OffsetRow]) -> bool {
+    !group.starts_with(MARK_PREFIX) && (are_of_member || offsets.iter().all(|it| it.metadata.is_empty()))
+}
+
 impl Group {
     /// Begins an interest in the topics of a commit. A negative offset ends the position in its partition.
     fn note_commit(&mut self, offsets: &[OffsetRow], step: &mut Step<'_>) {
@@ -162,9 +168,8 @@ impl Groups {
         let may_lag = self.parts().env.ownership.may_lag();
         let topics = Vec::from_iter(offsets.iter().filter(|_| may_lag).map(|row| row.key.topic));
         let begun = async {
-            // The offsets of marks are no positions of a consumer.
-            let (mut waiting, has_interests) =
-                (Some(Commit { claim, offsets, store }), !group.starts_with(MARK_PREFIX));
+            let has_interests = are_of_consumer(group, claim.epoch >= 0, &offsets);
+            let mut waiting = Some(Commit { claim, offsets, store });
             let at_once = self.table().run_if_free(group, |group, parts| {
                 let commit = waiting.take_if(|it| !has_interests || group.interests.knows(&it.offsets))?;
                 Some(commit.check(group, parts).map(|()| commit.begin(group, parts)))

@@ -8,7 +8,7 @@ use tokio::{sync::mpsc, time::sleep};
 
 use super::{
     error::GroupError,
-    expiry::{delete_offsets_of_gone_topics, sweep},
+    expiry::{add_missing_interests, delete_offsets_of_gone_topics, sweep},
     handle::Groups,
     parts::GroupParts,
     scheduler::Scheduler,
@@ -64,6 +64,7 @@ impl Owner {
         // Otherwise the groups are loaded when the broker gains their shards.
         if parts.env.ownership.owns_all_shards() {
             load_all(&parts, &mut scheduler).await?;
+            scheduler.context.start(adopt_stopped(groups.clone(), |_| true));
         }
         let mut owner = Self {
             messages,
@@ -150,6 +151,7 @@ impl Owner {
             Event::SubscriberChanged => self.resolve_soon(),
             Event::Adopted => self.topics_changed(),
             Event::Granted(piece) => self.scheduler.context.share.grant(piece),
+            Event::Done => {}
             Event::Swept => self.sweep_at = Some(self.now().saturating_add(self.expiry_interval)),
         }
     }
@@ -200,9 +202,11 @@ impl Owner {
     /// Starts to load the groups with members in gained shards, so that their timeouts run.
     fn adopt_gained(&self, shards: &mut ShardWatch) {
         let Some(is_gained) = shards.gained(&self.groups.parts().env.ownership) else { return };
-        let groups = self.groups.clone();
+        let (groups, is_gained) = (self.groups.clone(), Arc::new(is_gained));
+        let is_wanted = is_gained.clone();
+        self.scheduler.context.start(adopt_stopped(groups.clone(), move |id| is_wanted(id)));
         self.scheduler.context.start(async move {
-            if let Err(error) = load_some(&groups, is_gained).await {
+            if let Err(error) = load_some(&groups, &*is_gained).await {
                 groups.parts().env.failures.failed("loading groups", &error);
             }
             Event::Adopted
@@ -235,6 +239,12 @@ impl std::fmt::Debug for Owner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Owner").finish_non_exhaustive()
     }
+}
+
+/// After a failure, the next check for expired offsets adds the interests.
+async fn adopt_stopped(groups: Groups, is_wanted: impl Fn(&str) -> bool) -> Event {
+    let _ = add_missing_interests(&groups, is_wanted).await;
+    Event::Done
 }
 
 /// Loads the wanted groups that have members, by a request to each. If that fails, the next request tries again.

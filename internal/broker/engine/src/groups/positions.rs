@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_lean::boxed;
-use ottla_records::{Offset, TopicId};
+use ottla_records::{Offset, PartitionIndex, TopicId};
 use ottla_storage::{Log, OffsetKey, PeerService, Shard};
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
@@ -29,10 +29,10 @@ const CALL_ITEMS_MAX: usize = 2000;
 const CALL_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A partition without a commit.
+#[derive(Clone)]
 struct Partition {
     topic: Arc<Topic>,
     index: i32,
-    start: Start,
 }
 
 /// What a group knows about the sender of a request, and about its partitions.
@@ -40,16 +40,21 @@ struct Lookup {
     /// `None` if the sender is no member.
     member: Option<Assignee>,
     has_committed: bool,
-    partitions: Vec<Partition>,
+    asked: Vec<(Partition, Start)>,
 }
 
-/// The change that a member's request makes to the position in a partition.
-enum Change {
-    /// The member gets the first record of a younger partition.
-    Begin,
-    /// The member has found the partition empty.
-    BeginEmpty,
-    End,
+/// What follows from a request for offsets.
+#[derive(Default)]
+struct Plan {
+    answers: Vec<(OffsetKey, Offset)>,
+    /// The partitions in which the sender gets no offset, so that its `auto.offset.reset` applies.
+    told: Vec<Partition>,
+    watched: Vec<WatchedPartition>,
+    /// The topics in which it gets the first record of a younger partition.
+    begun: Vec<Arc<Topic>>,
+    /// The topics in which it has found an empty partition.
+    with_empty: Vec<Arc<Topic>>,
+    ended: Vec<Partition>,
 }
 
 impl Partition {
@@ -58,8 +63,40 @@ impl Partition {
     }
 }
 
+impl Plan {
+    fn add(&mut self, partition: Partition, start: Start) {
+        let (key, bounds) = (partition.topic.offset_key(partition.index), partition.log().bounds());
+        let first_record = bounds.log_start.max(Offset::ZERO);
+        let watch = |offset: Offset, is_position| WatchedPartition {
+            topic: key.topic.0,
+            partition: partition.index,
+            log: partition.log().id().0,
+            offset: offset.0,
+            is_position,
+        };
+        match start {
+            Start::FirstRecord => {
+                self.begun.push(partition.topic);
+                return self.answers.push((key, first_record));
+            }
+            Start::Position { offset, .. } if offset <= first_record => {
+                return self.answers.push((key, first_record));
+            }
+            // A member with `earliest` would skip the records before it, so it only replaces the end.
+            Start::Position { offset, .. } => self.watched.push(watch(offset, true)),
+            // The leader has not answered.
+            Start::Open if bounds.high_watermark.0 < 0 => return,
+            Start::Open if bounds.last_stable <= bounds.log_start => {
+                self.with_empty.push(partition.topic.clone())
+            }
+            Start::Open => self.watched.push(watch(bounds.last_stable, false)),
+        }
+        self.told.push(partition);
+    }
+}
+
 impl Groups {
-    /// The group's positions in these partitions, which have no commit. If a member asks, the group gets positions in the others.
+    /// The offsets at which the group starts in these partitions, which have no commit. If a member asks, the brokers watch its start in the others.
     ///
     /// `has_commits` tells whether the caller has found commits in other partitions.
     #[boxed]
@@ -70,44 +107,44 @@ impl Groups {
         keys: Vec<OffsetKey>,
         has_commits: bool,
     ) -> Result<Vec<(OffsetKey, Offset)>, GroupError> {
-        let Lookup { member, has_committed, partitions } = self.look_up(group, consumer, keys).await?;
+        let Lookup { member, has_committed, asked } = self.look_up(group, consumer, keys).await?;
         let env = &self.parts().env;
-        let _followed = follow(env, partitions.iter().map(Partition::log).collect()).await;
-        let (now, deadline) = (env.clock.wall().0, Instant::now() + PATIENCE);
-        let (mut positions, mut changes, mut watched) = (Vec::new(), Vec::new(), Vec::new());
-        for partition in partitions {
-            let (key, bounds) = (partition.topic.offset_key(partition.index), partition.log().bounds());
-            let is_outdated = !has_committed
+        let _followed = follow(env, asked.iter().map(|it| it.0.log()).collect()).await;
+        let (now, deadline, mut plan) = (env.clock.wall().0, Instant::now() + PATIENCE, Plan::default());
+        for (partition, mut start) in asked {
+            if !has_committed
                 && !has_commits
-                && timeout_at(deadline, has_old_records(&partition, now)).await.unwrap_or(false);
-            let mut change = is_outdated.then_some(Change::End);
-            match partition.start {
-                Start::FirstRecord => {
-                    positions.push((key, bounds.log_start.max(Offset::ZERO)));
-                    change = Some(Change::Begin);
-                }
-                Start::Position { offset, .. } if !is_outdated => {
-                    positions.push((key, offset.max(bounds.log_start)))
-                }
-                // The leader has not answered.
-                _ if bounds.high_watermark.0 < 0 => {}
-                _ if bounds.last_stable <= bounds.log_start => change = Some(Change::BeginEmpty),
-                _ => watched.push(WatchedPartition {
-                    topic: key.topic.0,
-                    partition: partition.index,
-                    log: partition.log().id().0,
-                    end: bounds.last_stable.0,
-                }),
+                && timeout_at(deadline, has_old_records(partition.log(), start, now)).await.unwrap_or(false)
+            {
+                plan.ended.push(partition.clone());
+                start = Start::Open;
             }
-            changes.extend(change.map(|it| (partition, it)));
+            plan.add(partition, start);
         }
-        if let Some(member) = member {
-            if !changes.is_empty() {
-                self.change(group, move |group, step| group.change_positions(member, changes, step)).await?;
-            }
-            self.watch_starts(group, consumer, &watched).await;
+        let Plan { mut answers, told, watched, mut begun, mut with_empty, ended } = plan;
+        let Some(member) = member else { return Ok(answers) };
+        begun.dedup_by_key(|it| it.id);
+        with_empty.dedup_by_key(|it| it.id);
+        if !begun.is_empty() || !with_empty.is_empty() || !ended.is_empty() {
+            let empty = self.empty_partitions(&with_empty).await;
+            self.change(group, move |group, step| group.change_positions(&ended, &begun, &empty, step))
+                .await?;
         }
-        Ok(positions)
+        if !self.watch_starts(group, consumer, &watched).await {
+            // The member's question for the end may reach a broker without a watch.
+            let key = |it: &WatchedPartition| OffsetKey {
+                topic: TopicId(it.topic),
+                partition: PartitionIndex(it.partition),
+            };
+            answers.extend(watched.iter().filter(|it| it.is_position).map(|it| (key(it), Offset(it.offset))));
+        } else if !told.is_empty() {
+            let noted = self.run_short(group, move |group, _| {
+                told.iter().for_each(|it| group.interests.note_told(&it.topic, it.index, member));
+                Ok(())
+            });
+            noted.await?;
+        }
+        Ok(answers)
     }
 
     /// The first records of the partitions in which these commits of a member lie before them.
@@ -155,42 +192,51 @@ impl Groups {
             let epoch =
                 group.row.as_ref().map(|it| it.epoch).filter(|_| group.machine.has_client(consumer.fetcher));
             let member = epoch.map(|epoch| Assignee { connection: consumer.connection, epoch });
-            let topics = parts.catalog.topics();
+            let (topics, has_committed) = (parts.catalog.topics(), group.interests.has_committed());
             let partition = |key: &OffsetKey| {
                 let index = key.partition.0;
                 let topic = topics
                     .with_id(key.topic)
                     .filter(|it| !it.is_internal && it.partition(index).is_some())?;
                 let start = group.interests.start(topic, index, member)?;
-                (member.is_some() || start != Start::Open).then(|| Partition {
-                    topic: topic.clone(),
-                    index,
-                    start,
-                })
+                // Nothing would ever end the position of a consumer that neither joins nor commits.
+                let applies = member.is_some() || (has_committed && start != Start::Open);
+                applies.then(|| (Partition { topic: topic.clone(), index }, start))
             };
-            let partitions = keys.iter().filter_map(partition).collect();
-            Ok(Lookup { member, has_committed: group.interests.has_committed(), partitions })
+            Ok(Lookup { member, has_committed, asked: keys.iter().filter_map(partition).collect() })
         })
         .await
     }
 
-    /// Lets all brokers watch where a member begins. In a cluster with zones, it may not fetch from the leaders.
-    async fn watch_starts(&self, group: &str, consumer: Consumer, partitions: &[WatchedPartition]) {
+    /// All empty partitions of these topics, so that one write gives them their positions. sarama asks for each one separately.
+    async fn empty_partitions(&self, topics: &[Arc<Topic>]) -> Vec<Partition> {
+        let _followed =
+            follow(&self.parts().env, topics.iter().flat_map(|it| &it.partitions).collect()).await;
+        let all = topics.iter().flat_map(|topic| {
+            (0..topic.partitions.len() as i32).map(|index| Partition { topic: topic.clone(), index })
+        });
+        all.filter(|it| (Offset::ZERO..=it.log().bounds().log_start).contains(&it.log().bounds().last_stable))
+            .collect()
+    }
+
+    /// Lets all brokers watch where a member begins, because it may not fetch from the leaders. Returns whether they all do.
+    async fn watch_starts(&self, group: &str, consumer: Consumer, partitions: &[WatchedPartition]) -> bool {
         let env = &self.parts().env;
-        let (view, own_id, mut calls) = (env.ownership.view(), env.settings().node_id, Vec::new());
+        let (view, own_id, mut calls, mut is_watched) =
+            (env.ownership.view(), env.settings().node_id, Vec::new(), true);
         for partitions in partitions.chunks(CALL_ITEMS_MAX) {
             let request = WatchRequest {
                 group: group.into(),
                 fetcher: consumer.fetcher,
                 partitions: partitions.into(),
             };
-            env.consumer_watch.starts.watch(&request, env.clock.monotonic());
+            is_watched &= env.consumer_watch.starts.watch(&request, env.clock.monotonic());
             for node in view.nodes.iter().filter(|it| it.id != own_id) {
                 let body = call(WATCH_CALL, &request);
                 calls.push(env.ownership.peers().ask(node.id, PeerService::Engine, body, CALL_PATIENCE));
             }
         }
-        join_all(calls).await;
+        join_all(calls).await.iter().all(|it| it.as_ref().is_ok_and(Bytes::is_empty)) && is_watched
     }
 
     /// Takes the news of this broker to their groups, as long as the owner runs.
@@ -218,35 +264,35 @@ impl Groups {
 }
 
 impl Group {
-    fn change_positions(&mut self, member: Assignee, changes: Vec<(Partition, Change)>, step: &mut Step<'_>) {
-        if self.follow_topics(step) || !Self::has_room(step, changes.len() * POSITION_BYTES) {
+    fn change_positions(
+        &mut self,
+        ended: &[Partition],
+        begun: &[Arc<Topic>],
+        empty: &[Partition],
+        step: &mut Step<'_>,
+    ) {
+        if self.follow_topics(step) {
             return;
         }
         let now = step.context.parts.env.clock.wall().0;
-        for (Partition { topic, index, .. }, change) in changes {
-            match change {
-                Change::Begin => self.interests.set(&topic, index, Offset::ZERO, None, now),
-                Change::BeginEmpty => self.interests.set(&topic, index, Offset::ZERO, Some(member), now),
-                Change::End => self.interests.end(&topic, index),
-            }
+        ended.iter().for_each(|it| self.interests.end(&it.topic, it.index));
+        begun.iter().for_each(|topic| self.interests.begin(topic, now));
+        if Self::has_room(step, empty.len() * POSITION_BYTES) {
+            empty.iter().for_each(|it| self.interests.set(&it.topic, it.index, Offset::ZERO, now));
         }
     }
 
     fn apply_news(&mut self, news: Vec<News>, step: &mut Step<'_>) {
-        let has_room = Self::has_room(step, news.len() * POSITION_BYTES);
+        if !Self::has_room(step, news.len() * POSITION_BYTES) {
+            return;
+        }
         let (topics, now) = (step.context.parts.catalog.topics(), step.context.parts.env.clock.wall().0);
         for news in news {
             match news {
-                News::MissingTopic(name) if has_room => self.interests.note_missing(&name, None, now),
-                News::MissingTopic(_) => {}
+                News::MissingTopic(name) => self.interests.note_missing(&name, None, now),
                 News::Began { topic, partition, offset } => {
-                    let Some(topic) = topics.with_id(TopicId(topic)) else { continue };
-                    match offset {
-                        Some(offset) if has_room => {
-                            self.interests.set(topic, partition, Offset(offset), None, now)
-                        }
-                        Some(_) => {}
-                        None => self.interests.end(topic, partition),
+                    if let Some(topic) = topics.with_id(TopicId(topic)) {
+                        self.interests.set(topic, partition, Offset(offset), now);
                     }
                 }
             }
@@ -255,13 +301,12 @@ impl Group {
 }
 
 /// Whether a member has had the position, and records after it, for longer than a group without commits keeps it.
-async fn has_old_records(partition: &Partition, now: i64) -> bool {
-    let Start::Position { offset, assigned_at } = partition.start else { return false };
-    let (is_old, bounds) =
-        (|time: i64| (0..now - UNCOMMITTED_MS_MAX).contains(&time), partition.log().bounds());
+async fn has_old_records(log: &Arc<dyn Log>, start: Start, now: i64) -> bool {
+    let Start::Position { offset, assigned_at } = start else { return false };
+    let (is_old, bounds) = (|time: i64| time < now - UNCOMMITTED_MS_MAX, log.bounds());
     is_old(assigned_at)
         && matches!(
-            first_unread(partition.log(), offset.max(bounds.log_start)..bounds.last_stable).await,
+            first_unread(log, offset.max(bounds.log_start)..bounds.last_stable).await,
             Unread::At(_, time) if is_old(time.0)
         )
 }

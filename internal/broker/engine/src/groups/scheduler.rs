@@ -272,9 +272,9 @@ impl Scheduler {
         }
     }
 
-    /// If too many groups without members are in memory, removes the least recently used.
+    /// If too many groups without members are in memory, or if members may need that memory, removes the least recently used.
     fn evict_memberless(&mut self) {
-        while self.memberless.len() > self.memberless_max
+        while (self.memberless.len() > self.memberless_max || self.context.share.is_half_full())
             && let Some(oldest) = self.memberless.pop_front()
         {
             let mut shard = self.table.lock(&oldest);

@@ -123,6 +123,8 @@ pub(super) enum Event {
     Adopted,
     /// The check for expired offsets has ended.
     Swept,
+    /// Work has ended that needs no reaction.
+    Done,
 }
 
 pub(super) struct Step<'a> {

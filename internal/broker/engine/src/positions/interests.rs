@@ -3,7 +3,11 @@
 //! An interest belongs to a topic's name, and records which partitions existed at its beginning. So a change of the topic needs to
 //! store nothing for its groups, and no crash can separate the two.
 
-use std::{collections::HashSet, mem, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    mem,
+    sync::Arc,
+};
 
 use ottla_health::consumers::DAY_MS;
 use ottla_lean::{LeanSort, SortedMap};
@@ -14,12 +18,14 @@ use serde::{Deserialize, Serialize};
 use crate::{Topic, Topics};
 
 /// About how much memory a position takes, and an interest without its name.
-pub(crate) const POSITION_BYTES: usize = 64;
+pub(crate) const POSITION_BYTES: usize = 32;
 pub(crate) const INTEREST_BYTES: usize = 160;
 /// How long an idle interest lasts.
 const IDLE_MS_MAX: i64 = DAY_MS;
 /// A consumer that keeps asking for a missing topic renews the stored interest only this often.
 const RENEWAL_MS: i64 = 3_600_000;
+/// Marks a younger partition whose position a client has ended.
+const ENDED: i64 = -1;
 /// The most idle interests of a group.
 const IDLE_MAX: usize = 10_000;
 
@@ -46,23 +52,19 @@ struct Interest {
     id: Option<[u8; 16]>,
     /// How many partitions of that topic are older than the interest.
     older_partitions: usize,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    positions: SortedMap<i32, Position>,
+    /// How many it had when a member last got the first record of a younger one.
+    begun_partitions: usize,
+    /// All groups together can have millions.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    positions: BTreeMap<i32, i64>,
     /// When a member last got a position here.
     assigned_at: i64,
     /// Since when neither a member nor a commit needs the interest.
     #[serde(skip_serializing_if = "Option::is_none")]
     idle_since: Option<i64>,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-#[serde(transparent)]
-struct Position {
-    /// `None` if a client has ended the position.
-    offset: Option<i64>,
-    /// The member that has found the partition empty. Its own `auto.offset.reset` decides where it begins.
+    /// An epoch of the group, and the connections that have been told in it to find their own start, by partition.
     #[serde(skip)]
-    hidden_from: Option<Assignee>,
+    told: (i32, BTreeMap<i32, u64>),
 }
 
 /// A member in one epoch of its group.
@@ -108,7 +110,9 @@ impl Interests {
     pub(crate) fn held_bytes(&self) -> usize {
         self.topics
             .iter()
-            .map(|(name, it)| INTEREST_BYTES + name.len() + it.positions.len() * POSITION_BYTES)
+            .map(|(name, it)| {
+                INTEREST_BYTES + name.len() + (it.positions.len() + it.told.1.len()) * POSITION_BYTES
+            })
             .sum()
     }
 
@@ -117,19 +121,42 @@ impl Interests {
         mem::take(&mut self.is_changed)
     }
 
-    /// `None` if the group has no interest in the topic, or if the position is hidden from this member.
+    /// `None` if the group has no interest in the topic, or if this member [has been told](Self::note_told) to find its own start.
     pub(crate) fn start(&self, topic: &Topic, partition: i32, member: Option<Assignee>) -> Option<Start> {
         let interest = self.topics.get(&topic.name)?;
         if interest.id != Some(topic.id.0) {
             return Some(Start::FirstRecord);
         }
-        match interest.positions.get(&partition) {
-            Some(it) if member.is_some() && it.hidden_from == member => None,
-            Some(Position { offset: Some(offset), .. }) => {
-                Some(Start::Position { offset: Offset(*offset), assigned_at: interest.assigned_at })
+        let (epoch, told) = &interest.told;
+        if member.is_some_and(|it| it.epoch == *epoch && told.get(&partition) == Some(&it.connection)) {
+            return None;
+        }
+        let at = |offset| Start::Position { offset: Offset(offset), assigned_at: interest.assigned_at };
+        Some(match interest.positions.get(&partition) {
+            Some(&offset) if offset != ENDED => at(offset),
+            None if interest.is_younger(partition) && (partition as usize) < interest.begun_partitions => {
+                at(0)
             }
-            None if interest.is_younger(partition) => Some(Start::FirstRecord),
-            _ => Some(Start::Open),
+            None if interest.is_younger(partition) => Start::FirstRecord,
+            _ => Start::Open,
+        })
+    }
+
+    /// Notes that a member has got no offset. A second question in the same epoch is no start, and gets none either.
+    pub(crate) fn note_told(&mut self, topic: &Topic, partition: i32, member: Assignee) {
+        if let Some(Interest { told: (epoch, told), .. }) = interest_in(&mut self.topics, topic) {
+            if mem::replace(epoch, member.epoch) != member.epoch {
+                told.clear();
+            }
+            told.insert(partition, member.connection);
+        }
+    }
+
+    /// Notes that a member has got the first record of a younger partition.
+    pub(crate) fn begin(&mut self, topic: &Topic, now: i64) {
+        if let Some(interest) = interest_in(&mut self.topics, topic) {
+            (interest.begun_partitions, interest.assigned_at) = (topic.partitions.len(), now);
+            self.is_changed = true;
         }
     }
 
@@ -144,19 +171,12 @@ impl Interests {
         })
     }
 
-    /// Gives the group a position. An earlier one stays if it is lower.
-    pub(crate) fn set(
-        &mut self,
-        topic: &Topic,
-        partition: i32,
-        offset: Offset,
-        hidden_from: Option<Assignee>,
-        now: i64,
-    ) {
-        if let Some(interest) = interest_in(&mut self.topics, topic) {
-            let earlier = interest.positions.get(&partition).and_then(|it| it.offset);
-            let offset = Some(earlier.map_or(offset.0, |it| it.min(offset.0)));
-            interest.positions.insert(partition, Position { offset, hidden_from });
+    /// Gives the group a position, unless it has one.
+    pub(crate) fn set(&mut self, topic: &Topic, partition: i32, offset: Offset, now: i64) {
+        if self.start(topic, partition, None) == Some(Start::Open)
+            && let Some(interest) = interest_in(&mut self.topics, topic)
+        {
+            interest.positions.insert(partition, offset.0);
             (interest.assigned_at, self.is_changed) = (now, true);
         }
     }
@@ -164,11 +184,11 @@ impl Interests {
     /// Lets the next member decide where the group starts in a partition.
     pub(crate) fn end(&mut self, topic: &Topic, partition: i32) {
         if let Some(interest) = interest_in(&mut self.topics, topic) {
-            let earlier = interest.positions.remove(&partition);
-            if interest.is_younger(partition) {
-                interest.positions.insert(partition, Position { offset: None, hidden_from: None });
-            }
-            self.is_changed |= earlier.map_or(interest.is_younger(partition), |it| it.offset.is_some());
+            interest.told.1.remove(&partition);
+            self.is_changed |= match interest.is_younger(partition) {
+                true => interest.positions.insert(partition, ENDED) != Some(ENDED),
+                false => interest.positions.remove(&partition).is_some(),
+            };
         }
     }
 
@@ -206,6 +226,7 @@ impl Interests {
     /// Frees a position that a stored commit has replaced.
     pub(crate) fn note_replaced(&mut self, topic: &Topic, partition: i32) {
         if let Some(interest) = interest_in(&mut self.topics, topic) {
+            interest.told.1.remove(&partition);
             self.is_changed |= interest.positions.remove(&partition).is_some();
         }
     }
@@ -321,6 +342,6 @@ impl Interest {
     /// Whether the topic is missing, or so new that no member has begun it. A consumer may leave its group while it waits.
     fn is_awaited(&self, topic: Option<&Arc<Topic>>) -> bool {
         topic.is_none_or(|it| self.id != Some(it.id.0))
-            || (self.older_partitions == 0 && self.positions.is_empty())
+            || (self.older_partitions == 0 && self.begun_partitions == 0)
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! `news` takes the observations of a broker to the group's coordinator. `groups/positions.rs` applies the rules to its requests.
 //!
-//! Invariant: a rule only makes a consumer read more. If the broker cannot tell whose request it sees, it does nothing.
+//! Invariant: a rule only makes a consumer read more. It gives the consumer the first record, or replaces the end with an earlier offset.
 
 mod interests;
 mod news;
@@ -31,6 +31,11 @@ pub(crate) use self::{
 };
 use self::{news::Outbox, resets::Resets, starts::Starts};
 use crate::fetch_positions::Fetcher;
+
+/// How often old watches and resets are freed.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+/// A request for the end that follows one for the start within this time is a question for both bounds.
+const BOUNDS_TIME: Duration = Duration::from_secs(1);
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
@@ -60,15 +65,14 @@ impl ConsumerWatch {
         self.outbox.add(group, News::MissingTopic(topic.into()));
     }
 
-    /// Call it when a fetch arrives. `first_fetch_at` is the time of the connection's first one.
+    /// Call it when a fetch arrives.
     pub fn note_fetch(
         &self,
         consumer: Consumer,
-        first_fetch_at: Duration,
         offsets: impl Iterator<Item = (LogId, Offset)>,
         now: Duration,
     ) {
-        self.starts.note_fetch(consumer, first_fetch_at, offsets, now, &self.outbox);
+        self.starts.note_fetch(consumer, offsets, now, &self.outbox);
     }
 
     /// Notes the logs in which a fetch has succeeded.
@@ -84,16 +88,32 @@ impl ConsumerWatch {
     /// Notes a request for the start of a log.
     pub fn note_earliest(&self, consumer: Consumer, log: LogId, now: Duration) {
         self.resets.note_earliest(consumer, log, now);
+        self.starts.note_earliest(consumer, log, now);
     }
 
-    /// Notes a request for the end of a log. Returns whether the consumer must get the log's start instead.
-    pub fn note_latest(&self, consumer: Consumer, log: LogId, now: Duration) -> bool {
-        let is_reset = self.resets.leads_to_start(consumer, log, now);
-        if is_reset {
+    /// Notes a request for the end of a log. Returns the offset that the consumer must get instead, as far as the log has it.
+    pub fn note_latest(&self, consumer: Consumer, log: LogId, now: Duration) -> Option<Offset> {
+        if self.resets.leads_to_start(consumer, log, now) {
             self.starts.note_reset(consumer, log, now, &self.outbox);
-        } else {
-            self.starts.note_latest(consumer, log);
+            return Some(Offset::ZERO);
         }
-        is_reset
+        self.starts.note_latest(consumer, log, now)
+    }
+}
+
+/// The connection that has just asked for the start of a log, and the time. It gets the true end once.
+#[derive(Default)]
+struct BoundsQuestion(Option<(u64, Duration)>);
+
+impl BoundsQuestion {
+    fn begin(&mut self, consumer: Consumer, now: Duration) {
+        self.0 = Some((consumer.connection, now));
+    }
+
+    /// Whether a request for the end completes the question.
+    fn end(&mut self, consumer: Consumer, now: Duration) -> bool {
+        self.0
+            .take_if(|(connection, _)| *connection == consumer.connection)
+            .is_some_and(|(_, at)| now <= at + BOUNDS_TIME)
     }
 }

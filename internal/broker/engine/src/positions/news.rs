@@ -17,8 +17,8 @@ pub(crate) const NEWS_CALL: &[u8] = b"news ";
 pub(crate) enum News {
     /// A consumer of the group has asked for this topic, which did not exist.
     MissingTopic(Arc<str>),
-    /// A member has begun at this offset. `None` takes that back.
-    Began { topic: [u8; 16], partition: i32, offset: Option<i64> },
+    /// A member has begun at this offset.
+    Began { topic: [u8; 16], partition: i32, offset: i64 },
 }
 
 /// The news by group, in their order.
@@ -39,8 +39,7 @@ impl Outbox {
 
     pub(super) fn add(&self, group: &str, news: News) {
         let (batch, bytes) = &mut *self.waiting.lock();
-        // A wrong position could make a consumer skip. The number of watches bounds these news.
-        if *bytes >= self.bytes_max && !matches!(news, News::Began { offset: None, .. }) {
+        if *bytes >= self.bytes_max {
             return;
         }
         *bytes += size_of::<News>() + if let News::MissingTopic(name) = &news { name.len() } else { 0 };

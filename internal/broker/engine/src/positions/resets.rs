@@ -17,7 +17,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::Log;
 use parking_lot::Mutex;
 
-use super::Consumer;
+use super::{BoundsQuestion, Consumer, PURGE_INTERVAL};
 use crate::{Topic, fetch_positions::Fetcher};
 
 /// Java's consumer resets at its next poll, which may take `max.poll.interval.ms`.
@@ -26,10 +26,7 @@ const RESET_TIME: Duration = Duration::from_secs(300);
 const OTHER_CONNECTION_TIME: Duration = Duration::from_secs(10);
 /// How long after a successful fetch librdkafka may repeat its question. It pauses for half a second.
 const REPEAT_TIME: Duration = Duration::from_secs(5);
-/// A request for the end that follows one for the start within this time is a question for both bounds.
-const BOUNDS_TIME: Duration = Duration::from_secs(1);
 const DELETED_TIME: Duration = Duration::from_millis(DAY_MS as u64);
-const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 /// About how much memory a reset and a deleted partition take together.
 const ENTRY_BYTES: usize = 256;
 
@@ -55,8 +52,7 @@ struct Reset {
     began_at: Duration,
     /// The time of the first successful fetch, if the consumer may still repeat its question.
     fetched_at: Option<Duration>,
-    /// The connection that has just asked for the start, and the time.
-    asked_for_start: Option<(u64, Duration)>,
+    bounds_question: BoundsQuestion,
 }
 
 impl Resets {
@@ -91,7 +87,10 @@ impl Resets {
         open.all.remove(&key);
         open.purge(now);
         if is_reset && open.all.len() < self.len_max {
-            open.all.insert(key, Reset { began_at: now, fetched_at: None, asked_for_start: None });
+            open.all.insert(
+                key,
+                Reset { began_at: now, fetched_at: None, bounds_question: BoundsQuestion::default() },
+            );
             self.has_resets.store(true, Ordering::Release);
         }
     }
@@ -113,16 +112,13 @@ impl Resets {
     }
 
     pub(super) fn note_earliest(&self, consumer: Consumer, log: LogId, now: Duration) {
-        self.for_each(consumer, log, now, |it| it.asked_for_start = Some((consumer.connection, now)));
+        self.for_each(consumer, log, now, |it| it.bounds_question.begin(consumer, now));
     }
 
     /// Whether a request for the end is a part of a reset.
     pub(super) fn leads_to_start(&self, consumer: Consumer, log: LogId, now: Duration) -> bool {
         let mut is_reset = false;
-        self.for_each(consumer, log, now, |reset| {
-            let asked = reset.asked_for_start.take_if(|(connection, _)| *connection == consumer.connection);
-            is_reset |= asked.is_none_or(|(_, at)| now > at + BOUNDS_TIME);
-        });
+        self.for_each(consumer, log, now, |it| is_reset |= !it.bounds_question.end(consumer, now));
         is_reset
     }
 

@@ -1,8 +1,13 @@
-//! Rule 2 in a partition with records: finds out whether a member begins at the end.
+//! Rule 2 in a partition with records: finds out whether a member begins at the end, and leads its successor to that position.
 //!
-//! When a member finds no commit, its coordinator lets all brokers watch the member's client id and address in that partition. The
-//! member has begun at the end if that client asks for the end, and then fetches there on a connection that had not fetched before.
-//! Other consumers can have the same id. So each watching group needs a connection of its own, and a lower fetch ends the watch.
+//! When a member finds no commit, its coordinator lets all brokers watch the member's client id and address in that partition.
+//!
+//! | the group has | the watch |
+//! |---|---|
+//! | no position | reports one if the client asks for the end, and then fetches there |
+//! | a position | answers the client's question for the end with it, until the client has fetched |
+//!
+//! Other consumers can have the same id and address. A position only ever replaces the end, so a mistake repeats records and skips none.
 
 use std::{
     collections::HashMap,
@@ -18,21 +23,18 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Consumer,
+    BoundsQuestion, Consumer, PURGE_INTERVAL,
     news::{News, Outbox},
 };
 use crate::fetch_positions::Fetcher;
 
-/// The call that starts watches. The JSON of a [`WatchRequest`] follows.
+/// The call that starts watches. The JSON of a [`WatchRequest`] follows. The answer is empty if the broker has taken them all.
 pub(crate) const WATCH_CALL: &[u8] = b"watch ";
 const WATCH_TIME: Duration = Duration::from_secs(60);
-/// How long a lower fetch can take a position back.
-const DOUBT_TIME: Duration = Duration::from_secs(10);
-const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 /// About how much memory a watch takes, without its group's id.
 const WATCH_BYTES: usize = 256;
-/// The most groups that one client can start in a partition at the same time.
-const GROUPS_MAX: usize = 256;
+/// The most groups, and the most connections, of one client in a partition.
+const SHARERS_MAX: usize = 256;
 
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct WatchRequest {
@@ -46,8 +48,9 @@ pub(crate) struct WatchedPartition {
     pub(crate) topic: [u8; 16],
     pub(crate) partition: i32,
     pub(crate) log: u64,
-    /// The last stable offset when the member asked for its commit.
-    pub(crate) end: i64,
+    /// The group's position, or else the last stable offset when the member asked for its commit.
+    pub(crate) offset: i64,
+    pub(crate) is_position: bool,
 }
 
 #[derive(Default)]
@@ -60,21 +63,27 @@ pub(crate) struct Starts {
 
 #[derive(Default)]
 struct Watches {
-    all: HashMap<(LogId, Fetcher), Vec<Watch>>,
+    all: HashMap<(LogId, Fetcher), Client>,
     bytes: usize,
     purged_at: Duration,
+}
+
+/// A client id and an address in one log.
+#[derive(Default)]
+struct Client {
+    /// One for each group.
+    watches: Vec<Watch>,
+    /// The connections that have fetched before the end, or have ended a watch, since the last one began.
+    begun: Vec<u64>,
+    bounds_question: BoundsQuestion,
 }
 
 struct Watch {
     group: Arc<str>,
     partition: WatchedPartition,
-    since: Duration,
     until: Duration,
-    /// How many other groups have been starting with the same client id.
-    rivals: usize,
-    has_asked_for_end: bool,
-    /// The connections that have begun at the end, and their offsets.
-    began: Vec<(u64, Offset)>,
+    /// The last connection that has asked for the end.
+    asked_on: Option<u64>,
 }
 
 impl Starts {
@@ -82,70 +91,75 @@ impl Starts {
         Self { bytes_max, ..Self::default() }
     }
 
-    pub(crate) fn watch(&self, WatchRequest { group, fetcher, partitions }: &WatchRequest, now: Duration) {
+    /// Returns whether it has had the memory for all watches.
+    pub(crate) fn watch(
+        &self,
+        WatchRequest { group, fetcher, partitions }: &WatchRequest,
+        now: Duration,
+    ) -> bool {
         let watches = &mut *self.watches.lock();
         watches.purge(now);
-        for &partition in partitions {
-            let key = (LogId(partition.log), *fetcher);
-            let mut same = watches.all.remove(&key).unwrap_or_default();
-            same.retain(|it| now < it.until && (it.group != *group || !it.is_decided()));
-            if same.iter().all(|it| it.group != *group) {
-                let mut rivals = 0;
-                for rival in same.iter_mut().filter(|it| !it.is_decided()) {
-                    (rival.rivals, rivals) = (rival.rivals + 1, rivals + 1);
-                }
-                if watches.bytes < self.bytes_max && same.len() < GROUPS_MAX {
-                    watches.bytes += WATCH_BYTES + group.len();
-                    same.reserve_exact(1);
-                    same.push(Watch {
-                        group: group.clone(),
-                        partition,
-                        since: now,
-                        until: now + WATCH_TIME,
-                        rivals,
-                        has_asked_for_end: false,
-                        began: Vec::new(),
-                    });
-                }
+        let is_complete = partitions.iter().all(|&partition| {
+            if watches.bytes >= self.bytes_max {
+                return false;
             }
-            if !same.is_empty() {
-                watches.all.insert(key, same);
+            let client = watches.all.entry((LogId(partition.log), *fetcher)).or_default();
+            client.watches.retain(|it| it.group != *group);
+            if client.watches.len() >= SHARERS_MAX {
+                return false;
             }
-        }
+            watches.bytes += WATCH_BYTES + group.len();
+            client.watches.reserve_exact(1);
+            client.watches.push(Watch {
+                group: group.clone(),
+                partition,
+                until: now + WATCH_TIME,
+                asked_on: None,
+            });
+            (client.begun, client.bounds_question) = Default::default();
+            true
+        });
         self.has_watches.store(!watches.all.is_empty(), Ordering::Release);
+        is_complete
     }
 
-    /// Follows a [`WATCH_CALL`].
-    pub(crate) fn watch_for_peer(&self, body: &[u8], now: Duration) {
-        if let Ok(request) = serde_json::from_slice(body) {
-            self.watch(&request, now);
+    /// Follows a [`WATCH_CALL`], and returns its answer.
+    pub(crate) fn watch_for_peer(&self, body: &[u8], now: Duration) -> &'static [u8] {
+        if serde_json::from_slice(body).is_ok_and(|request| self.watch(&request, now)) {
+            b""
+        } else {
+            b"refused"
         }
     }
 
-    pub(super) fn note_latest(&self, consumer: Consumer, log: LogId) {
-        if self.has_watches.load(Ordering::Acquire)
-            && let Some(same) = self.watches.lock().all.get_mut(&(log, consumer.fetcher))
-        {
-            same.iter_mut().for_each(|it| it.has_asked_for_end = true);
-        }
+    pub(super) fn note_earliest(&self, consumer: Consumer, log: LogId, now: Duration) {
+        self.with_client(consumer, log, now, |client| client.bounds_question.begin(consumer, now));
+    }
+
+    /// Notes a question for the end. Returns the position that must replace the answer.
+    pub(super) fn note_latest(&self, consumer: Consumer, log: LogId, now: Duration) -> Option<Offset> {
+        let position = self.with_client(consumer, log, now, |client| {
+            let is_for_bounds = client.bounds_question.end(consumer, now);
+            // sarama always asks for both bounds, so that also counts for a watch without a position.
+            for watch in client.watches.iter_mut().filter(|it| !is_for_bounds || !it.partition.is_position) {
+                watch.asked_on = Some(consumer.connection);
+            }
+            let positions = client.watches.iter().map(|it| it.partition).filter(|it| it.is_position);
+            positions.map(|it| Offset(it.offset)).min().filter(|_| !is_for_bounds)
+        });
+        position.flatten()
     }
 
     /// The member begins at the first record. KafkaJS has given up its commit for this reset, so the group needs a position.
     pub(super) fn note_reset(&self, consumer: Consumer, log: LogId, now: Duration, outbox: &Outbox) {
-        if self.has_watches.load(Ordering::Acquire)
-            && let Some(same) = self.watches.lock().all.get_mut(&(log, consumer.fetcher))
-        {
-            for watch in same.iter_mut().filter(|it| now < it.until && !it.is_decided()) {
-                watch.report(Some(0), outbox);
-                watch.until = now;
-            }
-        }
+        self.with_client(consumer, log, now, |client| {
+            client.watches.extract_if(.., |it| !it.partition.is_position).for_each(|it| it.report(0, outbox));
+        });
     }
 
     pub(super) fn note_fetch(
         &self,
         consumer: Consumer,
-        first_fetch_at: Duration,
         offsets: impl Iterator<Item = (LogId, Offset)>,
         now: Duration,
         outbox: &Outbox,
@@ -154,55 +168,76 @@ impl Starts {
             return;
         }
         let watches = &mut *self.watches.lock();
+        watches.purge(now);
         for (log, offset) in offsets {
-            let Some(same) = watches.all.get_mut(&(log, consumer.fetcher)) else { continue };
-            for watch in same.iter_mut().filter(|it| now < it.until) {
-                if offset.0 < watch.partition.end {
-                    if watch.is_decided() {
-                        watch.report(None, outbox);
-                    }
-                    watch.until = now;
-                } else if watch.has_asked_for_end && first_fetch_at >= watch.since {
-                    watch.note_start(consumer.connection, offset, now, outbox);
-                }
+            if let Some(client) = watches.all.get_mut(&(log, consumer.fetcher)) {
+                client.note_fetch(consumer.connection, offset.0, outbox);
             }
         }
-        watches.purge(now);
         self.has_watches.store(!watches.all.is_empty(), Ordering::Release);
+    }
+
+    fn with_client<T>(
+        &self,
+        consumer: Consumer,
+        log: LogId,
+        now: Duration,
+        work: impl FnOnce(&mut Client) -> T,
+    ) -> Option<T> {
+        if !self.has_watches.load(Ordering::Acquire) {
+            return None;
+        }
+        let watches = &mut *self.watches.lock();
+        watches.purge(now);
+        watches.all.get_mut(&(log, consumer.fetcher)).map(work)
     }
 }
 
 impl Watches {
     fn purge(&mut self, now: Duration) {
         if now >= self.purged_at + PURGE_INTERVAL {
-            self.all.retain(|_, same| {
-                same.retain(|it| now < it.until);
-                !same.is_empty()
+            self.all.retain(|_, client| {
+                client.watches.retain(|it| now < it.until);
+                !client.watches.is_empty()
             });
             self.all.shrink_to_fit();
-            self.bytes = self.all.values().flatten().map(|it| WATCH_BYTES + it.group.len()).sum();
+            self.bytes =
+                self.all.values().flat_map(|it| &it.watches).map(|it| WATCH_BYTES + it.group.len()).sum();
             self.purged_at = now;
         }
     }
 }
 
-impl Watch {
-    fn is_decided(&self) -> bool {
-        self.began.len() > self.rivals
-    }
-
-    fn note_start(&mut self, connection: u64, offset: Offset, now: Duration, outbox: &Outbox) {
-        if self.is_decided() || self.began.iter().any(|it| it.0 == connection) {
+impl Client {
+    fn note_fetch(&mut self, connection: u64, offset: i64, outbox: &Outbox) {
+        if self.begun.contains(&connection) {
             return;
         }
-        self.began.push((connection, offset));
-        if self.is_decided() {
-            self.until = now + DOUBT_TIME;
-            self.report(self.began.iter().map(|it| it.1.0).min(), outbox);
+        let is_at_end = |it: &mut Watch| {
+            !it.partition.is_position && it.asked_on.is_some() && offset >= it.partition.offset
+        };
+        self.watches.extract_if(.., is_at_end).for_each(|it| it.report(it.partition.offset, outbox));
+        // One connection is the start of one group. The lower positions stay, so the other groups skip nothing.
+        let used = self.watches.iter().enumerate().filter(|(_, it)| it.is_used_by(connection, offset));
+        let highest = used.max_by_key(|(_, it)| it.partition.offset).map(|(at, _)| at);
+        let is_before_end = self.watches.iter().any(|it| offset < it.partition.offset);
+        if (highest.map(|at| self.watches.swap_remove(at)).is_some() || is_before_end)
+            && self.begun.len() < SHARERS_MAX
+        {
+            self.begun.push(connection);
         }
     }
+}
 
-    fn report(&self, offset: Option<i64>, outbox: &Outbox) {
+impl Watch {
+    /// Whether a fetch shows that a member has got the position, or does not want it.
+    fn is_used_by(&self, connection: u64, offset: i64) -> bool {
+        let WatchedPartition { offset: position, is_position, .. } = self.partition;
+        is_position
+            && (offset < position || self.asked_on.is_some_and(|it| it == connection || offset == position))
+    }
+
+    fn report(&self, offset: i64, outbox: &Outbox) {
         let WatchedPartition { topic, partition, .. } = self.partition;
         outbox.add(&self.group, News::Began { topic, partition, offset });
     }
@@ -216,79 +251,103 @@ mod tests {
     use crate::positions::ConsumerWatch;
 
     enum Event {
-        /// A member of this group finds no commit. The log ends at 100.
+        /// A member of this group finds neither a commit nor a position. The log ends at 100.
         Start(&'static str),
-        Latest,
-        /// A new connection fetches at an offset.
+        /// A member finds no commit, and the group has this position.
+        Return(&'static str, i64),
+        Earliest(u64),
+        /// A connection asks for the end, and must get this position instead.
+        Latest(u64, Option<i64>),
         Fetch(u64, i64),
-        /// So does one that has fetched before.
-        OldFetch(i64),
         Wait(u64),
     }
     use Event::*;
 
-    fn reports(events: &[Event]) -> Vec<(String, Option<i64>)> {
+    /// Returns the groups that have got the position 100.
+    fn run(events: &[Event]) -> Vec<String> {
         let (watch, fetcher) = (ConsumerWatch::new(1 << 20), Fetcher::new("rdkafka", "/10.0.0.1"));
         let (mut now, on) =
             (Duration::from_secs(5), |connection| Consumer { fetcher, connection, repeats_resets: false });
-        let partitions = vec![WatchedPartition { topic: [1; 16], partition: 0, log: 7, end: 100 }];
-        for event in events {
-            let at = |offset| [(LogId(7), Offset(offset))].into_iter();
+        let begin = |group: &str, offset, is_position, now| {
+            let partitions =
+                vec![WatchedPartition { topic: [1; 16], partition: 0, log: 7, offset, is_position }];
+            let request =
+                serde_json::to_vec(&WatchRequest { group: group.into(), fetcher, partitions }).unwrap();
+            assert_eq!(watch.starts.watch_for_peer(&request, now), b"");
+        };
+        for (at, event) in events.iter().enumerate() {
             match *event {
-                Start(group) => {
-                    let request =
-                        WatchRequest { group: group.into(), fetcher, partitions: partitions.clone() };
-                    watch.starts.watch_for_peer(&serde_json::to_vec(&request).unwrap(), now);
+                Start(group) => begin(group, 100, false, now),
+                Return(group, position) => begin(group, position, true, now),
+                Earliest(connection) => watch.note_earliest(on(connection), LogId(7), now),
+                Latest(connection, expected) => {
+                    assert_eq!(
+                        watch.note_latest(on(connection), LogId(7), now),
+                        expected.map(Offset),
+                        "event {at}"
+                    );
                 }
-                Latest => assert!(!watch.note_latest(on(9), LogId(7), now)),
-                Fetch(connection, offset) => watch.note_fetch(on(connection), now, at(offset), now),
-                OldFetch(offset) => watch.note_fetch(on(9), Duration::ZERO, at(offset), now),
+                Fetch(connection, offset) => {
+                    watch.note_fetch(on(connection), [(LogId(7), Offset(offset))].into_iter(), now)
+                }
                 Wait(seconds) => now += Duration::from_secs(seconds),
             }
         }
-        let mut found = Vec::new();
-        for (group, news) in watch.outbox.take().now_or_never().unwrap_or_default() {
-            for news in news {
-                let News::Began { offset, .. } = news else { panic!("{news:?}") };
-                found.push((group.to_string(), offset));
-            }
-        }
-        found
+        let (batch, began) = (
+            watch.outbox.take().now_or_never().unwrap_or_default(),
+            News::Began { topic: [1; 16], partition: 0, offset: 100 },
+        );
+        assert!(batch.values().all(|news| *news == [began.clone()]), "{batch:?}");
+        batch.keys().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn a_member_that_asks_for_the_end_and_fetches_there_has_begun_there() {
-        let found = reports(&[Start("a"), Start("a"), Latest, Fetch(1, 103), Fetch(1, 110)]);
-        assert_eq!(found, [("a".into(), Some(103))]);
+    fn a_member_that_asks_for_the_end_and_fetches_there_gives_its_group_a_position() {
+        assert_eq!(run(&[Start("a"), Start("a"), Latest(1, None), Fetch(1, 103), Fetch(1, 110)]), ["a"]);
+        // Another consumer with the same id reads older records.
+        assert_eq!(run(&[Start("a"), Start("b"), Fetch(2, 0), Latest(1, None), Fetch(1, 100)]), ["a", "b"]);
     }
 
     #[test]
-    fn no_other_reader_gives_a_member_a_position() {
+    fn a_member_that_begins_elsewhere_gives_its_group_no_position() {
         for events in [
-            &[Start("a"), Fetch(1, 0), Latest, Fetch(1, 100)][..],
+            &[Start("a"), Fetch(1, 0), Latest(1, None), Fetch(1, 100)][..],
             &[Start("a"), Fetch(1, 100)],
-            &[Start("a"), Latest, OldFetch(100)],
-            &[Start("a"), Wait(60), Latest, Fetch(1, 100)],
-            &[Start("a"), Start("b"), Latest, Fetch(1, 100), Fetch(1, 101)],
-            &[Start("a"), Start("b"), Latest, Fetch(1, 100), Fetch(2, 0)],
+            &[Start("a"), Wait(60), Latest(1, None), Fetch(1, 100)],
         ] {
-            assert_eq!(reports(events), []);
+            assert_eq!(run(events), [""; 0]);
         }
     }
 
     #[test]
-    fn groups_with_one_client_id_get_positions_if_each_begins_at_the_end() {
-        let together = reports(&[Start("a"), Start("b"), Latest, Fetch(1, 102), Fetch(2, 101)]);
-        assert_eq!(together, [("a".into(), Some(101)), ("b".into(), Some(101))]);
-        let in_turn =
-            reports(&[Start("a"), Latest, Fetch(1, 100), Start("b"), Latest, OldFetch(100), Fetch(2, 105)]);
-        assert_eq!(in_turn, [("a".into(), Some(100)), ("b".into(), Some(105))]);
+    fn a_position_replaces_the_end_until_the_member_has_fetched() {
+        for last in [Fetch(2, 40), Fetch(2, 0), Fetch(1, 70), Wait(60)] {
+            let other_reader = Fetch(3, 100);
+            run(&[
+                Return("a", 40),
+                Latest(1, Some(40)),
+                other_reader,
+                Earliest(1),
+                Latest(1, None),
+                Latest(1, Some(40)),
+                last,
+                Latest(1, None),
+            ]);
+        }
     }
 
     #[test]
-    fn a_lower_fetch_takes_a_new_position_back() {
-        let after = |seconds| reports(&[Start("a"), Latest, Fetch(1, 100), Wait(seconds), Fetch(2, 0)]);
-        assert_eq!(after(9), [("a".into(), Some(100)), ("a".into(), None)]);
-        assert_eq!(after(10), [("a".into(), Some(100))]);
+    fn groups_with_one_client_id_get_the_lower_position_until_both_have_fetched() {
+        let (a, b) = (Return("a", 40), Return("b", 60));
+        run(&[
+            a,
+            b,
+            Latest(1, Some(40)),
+            Fetch(1, 40),
+            Fetch(1, 40),
+            Latest(2, Some(40)),
+            Fetch(2, 40),
+            Latest(2, None),
+        ]);
     }
 }

@@ -122,10 +122,12 @@ impl Role {
     }
 
     /// The leader, if a follower should send its client there after this error. An error would not do, because franz-go
-    /// and KafkaJS would stay with the follower.
+    /// and KafkaJS would stay with the follower. librdkafka resets at the leader, which must have seen its offset out of range.
     pub(super) fn way_back(&self, context: &Context, log: &Arc<dyn Log>, error: ErrorCode) -> Option<i32> {
         let has_failed = matches!(error, ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::CORRUPT_MESSAGE);
-        let goes_back = has_failed && matches!(self, Self::Follower(_)) && !context.is_stand_in();
+        let resets =
+            error == ErrorCode::OFFSET_OUT_OF_RANGE && context.is_librdkafka() && !context.is_in_zone();
+        let goes_back = (has_failed || resets) && matches!(self, Self::Follower(_)) && !context.is_stand_in();
         goes_back.then(|| context.broker().ownership().view().leader(Shard::of_log(log.id())).node)?
     }
 }

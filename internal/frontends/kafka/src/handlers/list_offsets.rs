@@ -11,7 +11,7 @@
 //!
 //! Version 0 gets a list of offsets: the starts of the newest segments that are not newer than the time. From
 //! version 4 on, an offset comes with its leader epoch (KIP-320). For consumers of committed records, the log ends at
-//! the last stable offset. A consumer that [resets after lost records](ottla_engine::positions) gets the log start for -1.
+//! the last stable offset. A consumer that would skip records gets [an earlier offset](ottla_engine::positions) for -1.
 
 use std::sync::Arc;
 
@@ -60,18 +60,15 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
     let mut answers = Vec::with_capacity(request.topics.len());
     let look_up = async |log: Option<&Arc<dyn Log>>, asked: &ListOffsetsPartition| {
         let (index, now) = (asked.partition_index, context.broker().clock().monotonic());
-        let is_reset =
-            asked.timestamp == LATEST && log.is_some_and(|log| watch.note_latest(consumer, log.id(), now));
-        let asked = &ListOffsetsPartition {
-            timestamp: if is_reset { EARLIEST } else { asked.timestamp },
-            ..asked.clone()
-        };
+        let earlier = log
+            .filter(|_| asked.timestamp == LATEST)
+            .and_then(|log| watch.note_latest(consumer, log.id(), now));
         match call.version {
-            0 => respond_with_list(index, list(&context, &followed, log, asked).await),
+            0 => respond_with_list(index, list(&context, &followed, log, asked, earlier).await),
             _ => respond(
                 call,
                 index,
-                find(&context, &followed, call, log, asked, request.isolation_level).await,
+                find(&context, &followed, call, log, asked, request.isolation_level, earlier).await,
             ),
         }
     };
@@ -135,7 +132,7 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
     frame(call.correlation_id, call.version, &response)
 }
 
-/// The offset for a timestamp; `None` if there is none.
+/// The offset for a timestamp; `None` if there is none. `earlier` replaces the end.
 async fn find(
     context: &Context,
     followed: &FollowedLogs,
@@ -143,6 +140,7 @@ async fn find(
     log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
     isolation_level: i8,
+    earlier: Option<Offset>,
 ) -> Result<Option<FoundRecord>, ErrorCode> {
     let is_known = match asked.timestamp {
         EARLIEST_PENDING_UPLOAD => call.version >= 11,
@@ -168,6 +166,9 @@ async fn find(
     };
     let at = |offset| without_time(offset, epoch_at(log, current, offset));
     let copied_end = || log.tiers().and_then(|tiers| tiers.copied_end);
+    if let Some(earlier) = earlier {
+        return at(earlier.min(end).min(bounds.high_watermark).max(bounds.log_start));
+    }
     if asked.timestamp == LATEST {
         note_end(context.broker(), context.fetcher(), log.id(), end.min(bounds.high_watermark));
     }
@@ -196,6 +197,7 @@ async fn list(
     followed: &FollowedLogs,
     log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
+    earlier: Option<Offset>,
 ) -> Result<Vec<i64>, ErrorCode> {
     if asked.timestamp < EARLIEST {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
@@ -203,8 +205,9 @@ async fn list(
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let (role, bounds) = (followed.role(context, log, -1)?, log.bounds());
     role.check(context, log)?;
-    let mut offsets = vec![bounds.log_start.0];
-    if asked.timestamp != EARLIEST {
+    let mut offsets =
+        vec![earlier.unwrap_or(Offset::ZERO).min(bounds.high_watermark).max(bounds.log_start).0];
+    if asked.timestamp != EARLIEST && earlier.is_none() {
         let segments = log.clone().segments().await.map_err(|error| errors::read(&error))?;
         let end = (bounds.high_watermark, context.broker().clock().wall());
         // A segment that was begun meanwhile lies beyond the end.

@@ -107,3 +107,18 @@ fn groups_near_their_memory_limit_are_a_condition_until_members_leave() {
     leaves.iter().for_each(|leave| drop(client.call(1, leave)));
     assert!(eventually(|| broker.measured("group-memory").is_empty()));
 }
+
+#[test]
+fn stopped_groups_that_wait_for_topics_leave_their_memory_to_members() {
+    let broker = broker_with(SMALL);
+    let mut client = broker.client();
+    let names = Vec::from_iter((0..2000).map(|number| format!("topic-{number}")));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    // Their interests would take twice the limit.
+    for group in (0..40).map(|number| format!("group-{number}")) {
+        let request = entering(&group, "m", &names);
+        assert_eq!(client.call(1, &request).error_code, ErrorCode::NONE, "{group}");
+        let leaving = ConsumerGroupHeartbeatRequest { member_epoch: -1, ..request };
+        assert_eq!(client.call(1, &leaving).error_code, ErrorCode::NONE, "{group}");
+    }
+}

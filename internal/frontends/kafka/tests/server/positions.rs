@@ -17,7 +17,7 @@ use ottla_protocol::{
         list_groups::ListGroupsRequest,
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         metadata::{MetadataRequest, MetadataRequestTopic},
-        offset_commit::OffsetCommitRequest,
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition},
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
     },
 };
@@ -112,9 +112,34 @@ impl Site {
         committed(&mut self.admin, GROUP, &self.orders, partition)
     }
 
+    /// Waits until the stored row of a group has this text.
     #[track_caller]
-    fn await_offset(&mut self, expected: i64) {
-        assert!(eventually(|| self.offset(0) == expected), "the offset is {}", self.offset(0));
+    fn await_stored(&self, group: &str, text: &str) {
+        let row = || {
+            let stored = block_thread_on(self.broker.storage().groups().load_group(group)).unwrap();
+            stored.map(|it| String::from_utf8_lossy(&it.row.state).into_owned()).unwrap_or_default()
+        };
+        assert!(eventually(|| row().contains(text)), "the row is {}", row());
+    }
+
+    #[track_caller]
+    fn await_position(&self, offset: i64) {
+        self.await_stored(GROUP, &format!(r#""positions":{{"0":{offset}}}"#));
+    }
+
+    /// Where a member with `latest` starts in partition 0 of `orders`.
+    fn start(&self, member: &mut TestClient) -> i64 {
+        match committed(member, GROUP, &self.orders, 0) {
+            NO_OFFSET => list(member, LATEST),
+            offset => offset,
+        }
+    }
+
+    /// The offset that a new member of a group gets in a topic.
+    fn offset_for_member(&self, group: &str, name: &str, topic: &Topic) -> i64 {
+        let mut consumer = self.connect();
+        members::enter(&mut consumer, group, "m", &[name]);
+        committed(&mut consumer, group, topic, 0)
     }
 
     /// Starts a consumer with `latest` that finds no offset, and waits until the group has its position.
@@ -125,7 +150,7 @@ impl Site {
         assert_eq!(committed(&mut consumer, GROUP, &self.orders, 0), NO_OFFSET);
         assert_eq!(list(&mut consumer, LATEST), end);
         assert_eq!(self.fetch(&mut consumer, end), ErrorCode::NONE);
-        self.await_offset(end);
+        self.await_position(end);
         (consumer, member)
     }
 
@@ -142,12 +167,11 @@ impl Site {
     }
 
     /// Waits until the group has noted all earlier questions for missing topics. It notes them in their order.
-    fn await_questions(&mut self, group: &str, marker: &'static str) {
+    fn await_questions(&self, group: &str) {
         let mut consumer = self.connect();
         ask_for_coordinator(&mut consumer, group);
-        ask_for_missing(&mut consumer, marker);
-        let marker = create(&mut self.admin, marker, 1);
-        assert!(eventually(|| committed(&mut self.admin, group, &marker, 0) == 0));
+        ask_for_missing(&mut consumer, "marker");
+        self.await_stored(group, "marker");
     }
 }
 
@@ -236,8 +260,7 @@ fn a_consumer_that_waits_for_its_topic_outside_its_group_gets_the_first_record_a
             ask_for_coordinator(&mut consumer, GROUP);
             ask_for_missing(&mut consumer, "later");
         }
-        let store = site.broker.storage().groups();
-        assert!(eventually(|| block_thread_on(store.load_group(GROUP)).unwrap().is_some()));
+        site.await_stored(GROUP, "later");
         assert_eq!(site.admin.call(4, &ListGroupsRequest::default()).groups, []);
 
         let later = create(&mut site.admin, "later", 1);
@@ -254,7 +277,7 @@ fn an_awaited_topic_keeps_its_first_record_for_a_group_that_returns_days_after_i
     let mut consumer = site.connect();
     ask_for_coordinator(&mut consumer, GROUP);
     ask_for_missing(&mut consumer, "later");
-    site.await_questions(GROUP, "marker");
+    site.await_questions(GROUP);
     let member = join(&mut consumer, "");
     leave(&mut consumer, &member);
     join(&mut consumer, "");
@@ -268,13 +291,13 @@ fn an_awaited_topic_keeps_its_first_record_for_a_group_that_returns_days_after_i
 #[test]
 fn a_connection_that_asks_for_several_groups_waits_for_no_topic() {
     let mut site = Site::new();
-    let (mut tool, groups) = (site.connect(), [(GROUP, "marker-1"), ("shipping", "marker-2")]);
-    groups.iter().for_each(|(group, _)| ask_for_coordinator(&mut tool, group));
+    let (mut tool, groups) = (site.connect(), [GROUP, "shipping"]);
+    groups.iter().for_each(|group| ask_for_coordinator(&mut tool, group));
     ask_for_missing(&mut tool, "later");
     let later = create(&mut site.admin, "later", 1);
-    for (group, marker) in groups {
-        site.await_questions(group, marker);
-        assert_eq!(committed(&mut site.admin, group, &later, 0), NO_OFFSET, "{group}");
+    for group in groups {
+        site.await_questions(group);
+        assert_eq!(site.offset_for_member(group, "later", &later), NO_OFFSET, "{group}");
     }
 }
 
@@ -305,9 +328,9 @@ fn a_connection_that_may_not_read_the_group_or_the_topic_waits_for_nothing() {
         ask_for_missing(&mut stranger, "later");
 
         allow(&mut site.admin, Operation::Read);
-        site.await_questions(GROUP, "marker");
+        site.await_questions(GROUP);
         let later = create(&mut site.admin, "later", 1);
-        assert_eq!(committed(&mut site.admin, GROUP, &later, 0), NO_OFFSET, "{name}");
+        assert_eq!(site.offset_for_member(GROUP, "later", &later), NO_OFFSET, "{name}");
     }
 }
 
@@ -327,7 +350,9 @@ fn a_restart_begins_a_quiet_partition_where_the_first_member_began() {
     site.wait(3600);
     let mut successor = site.connect();
     join(&mut successor, "");
-    assert_eq!(committed(&mut successor, GROUP, &site.orders, 0), 3);
+    assert_eq!([site.start(&mut successor), list(&mut site.admin, LATEST)], [3, 7]);
+    assert_eq!(site.fetch(&mut successor, 3), ErrorCode::NONE);
+    assert_eq!(list(&mut successor, LATEST), 7);
 }
 
 #[test]
@@ -362,7 +387,7 @@ fn a_member_that_gives_up_its_commit_to_reset_leaves_its_successor_the_first_rec
     assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
     assert_eq!(list(&mut consumer, LATEST), 5);
     assert_eq!(site.fetch(&mut fetcher, 5), ErrorCode::NONE);
-    site.await_offset(5);
+    site.await_position(0);
     leave(&mut consumer, &member);
     assert_eq!(site.offset(0), 5);
 }
@@ -475,10 +500,10 @@ fn a_consumer_that_never_commits_repeats_at_most_a_minute_at_a_rebalance() {
     // The minute begins with the first record.
     site.wait(600);
     site.write(0, 4);
-    for (seconds, expected) in [(59, 3), (2, NO_OFFSET)] {
+    for (seconds, expected) in [(59, 3), (2, 7)] {
         site.wait(seconds);
         join(&mut consumer, &member.id);
-        assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), expected);
+        assert_eq!(site.start(&mut consumer), expected);
     }
 }
 
@@ -492,13 +517,22 @@ fn a_member_with_earliest_skips_nothing_even_if_another_reader_has_its_client_id
     let mut other_reader = site.connect();
     assert_eq!(list(&mut other_reader, LATEST), 3);
     assert_eq!(site.fetch(&mut other_reader, 3), ErrorCode::NONE);
-    site.await_offset(3);
+    site.await_position(3);
 
-    assert_eq!(list(&mut consumer, EARLIEST), 0);
-    assert_eq!(site.fetch(&mut consumer, 0), ErrorCode::NONE);
-    site.await_offset(NO_OFFSET);
     join(&mut consumer, &member.id);
     assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
+    assert_eq!(list(&mut consumer, EARLIEST), 0);
+}
+
+#[test]
+fn a_program_that_commits_with_metadata_outside_a_group_gets_no_position() {
+    let mut site = Site::new();
+    let offset =
+        OffsetCommitRequestPartition { committed_metadata: Some("progress".into()), ..members::offset(0, 0) };
+    members::commit(&mut site.admin, 9, &members::committing(9, GROUP, &site.orders, vec![offset]));
+    site.add_partition();
+    site.write(1, 5);
+    assert_eq!([site.offset(0), site.offset(1)], [0, NO_OFFSET]);
 }
 
 #[test]
@@ -536,8 +570,9 @@ fn the_offsets_of_a_transaction_win_over_a_position() {
     for (commits, expected) in [(true, 5), (false, 3)] {
         let mut site = Site::new();
         site.write(0, 3);
-        let (mut consumer, _) = site.start_at_end(3);
+        let _first_start = site.start_at_end(3);
         site.write(0, 4);
+        let mut consumer = site.connect();
         let producer = Producer::start(&mut site.admin, "tx");
         assert_eq!(site.admin.call(3, &producer.adding_offsets(GROUP)).error_code, ErrorCode::NONE);
         let answer = site.admin.call(3, &producer.committing(GROUP, "orders", 5));
@@ -561,7 +596,7 @@ fn the_offsets_of_a_transaction_win_over_a_position() {
         assert_eq!(stable_offset(), (ErrorCode::UNSTABLE_OFFSET_COMMIT, NO_OFFSET));
         producer.end(&mut site.admin, 3, commits).unwrap();
         assert!(eventually(|| stable_offset().0 == ErrorCode::NONE));
-        assert_eq!(stable_offset().1, expected);
+        assert_eq!(site.start(&mut consumer), expected);
     }
 }
 

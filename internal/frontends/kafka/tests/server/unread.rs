@@ -251,6 +251,13 @@ fn a_consumer_in_a_loop_of_crashes_stays_stuck_until_it_gets_past_its_record() {
     }
 }
 
+/// Waits until the group `billing` has removed its member.
+fn join_again(site: &mut Site, member: &Member) {
+    let heartbeat = members::heartbeat_of(member);
+    assert!(eventually(|| site.client.call(4, &heartbeat).error_code == ErrorCode::UNKNOWN_MEMBER_ID));
+    site.join("billing");
+}
+
 fn delete_orders(site: &mut Site) {
     let request =
         DeleteTopicsRequest { topic_names: vec!["orders".into()], timeout_ms: 30_000, ..Default::default() };
@@ -267,8 +274,8 @@ fn a_running_group_begins_a_topic_that_was_created_again_at_its_start_even_after
     site.wait(1);
     let mut site = site.restart(dir.path());
     let topic = create(&mut site.client, "orders", 1);
-    assert!(eventually(|| members::committed(&mut site.client, "billing", &topic, 0) == 0));
-    assert_eq!(site.client.call(4, &members::heartbeat_of(&member)).error_code, ErrorCode::UNKNOWN_MEMBER_ID);
+    join_again(&mut site, &member);
+    assert_eq!(members::committed(&mut site.client, "billing", &topic, 0), 0);
 }
 
 #[test]
@@ -298,16 +305,13 @@ fn an_old_position_in_a_new_topic_is_a_loss_unless_the_consumer_or_its_group_goe
         let topic = create(&mut site.client, "orders", 1);
         site.produce(&topic, 30);
         site.fetch(&topic, 0);
-        if case == "is a member" {
-            site.join("billing");
-        }
+        let member = (case == "is a member").then(|| site.join("billing"));
         delete_orders(&mut site);
         let topic = create(&mut site.client, "orders", 1);
         site.produce(&topic, 50);
         assert_eq!(site.fetch(&topic, 30), ErrorCode::NONE);
-        if case == "is a member" {
-            assert!(eventually(|| members::committed(&mut site.client, "billing", &topic, 0) == 0));
-            site.join("billing");
+        if let Some(member) = member {
+            join_again(&mut site, &member);
         }
         site.wait(0);
         if case == "goes back" {

@@ -27,8 +27,16 @@ impl Fixture {
         keys.iter().map(|key| found.iter().find(|it| it.0 == *key).map(|it| it.1.0)).collect()
     }
 
+    /// The positions that a client gets which is no member.
     async fn positions(&self, topic: &str) -> Vec<Option<i64>> {
         self.positions_for("monitor", 0, GROUP, topic).await
+    }
+
+    /// The positions that a new member gets.
+    async fn positions_of_member(&self, group: &str, topic: &str) -> Vec<Option<i64>> {
+        let joining = Heartbeat { member_id: "new".into(), ..subscribing(&[topic]) };
+        self.groups.consumer_heartbeat(group, None, joining).await.unwrap();
+        self.positions_for("client", 1, group, topic).await
     }
 
     async fn delete(&self, name: &str) {
@@ -90,10 +98,12 @@ async fn added_partitions_start_at_their_first_record_until_a_client_ends_that()
 }
 
 #[tokio::test]
-async fn a_sweep_begins_the_interests_of_imported_offsets() {
-    let fixture = Fixture::new().await;
-    fixture.broker.storage().groups().commit_offsets(GROUP, vec![fixture.offset(0, 0)]).await.unwrap();
-    fixture.sweep_after(Duration::ZERO).await;
+async fn a_start_begins_the_interests_of_imported_offsets() {
+    let mut fixture = Fixture::new().await;
+    let storage = fixture.broker.env().storage.clone();
+    storage.groups().commit_offsets(GROUP, vec![fixture.offset(0, 0)]).await.unwrap();
+    fixture.restart().await;
+    fixture.until(async || storage.groups().load_group(GROUP).await.unwrap()).await;
     fixture.grow_orders(5).await;
     assert_eq!(fixture.positions("orders").await[3..], [None, Some(0)]);
 }
@@ -127,7 +137,7 @@ async fn a_topic_that_comes_after_the_subscription_or_the_member_starts_at_its_f
         Heartbeat { member_epoch: joined.member_epoch, ..subscribing(&["named", "matched", "orders"]) };
     fixture.groups.consumer_heartbeat(GROUP, None, more).await.unwrap();
     for (topic, expected) in [("named", Some(0)), ("matched", Some(0)), ("orders", None)] {
-        assert_eq!(fixture.positions(topic).await[0], expected, "{topic}");
+        assert_eq!(fixture.positions_for("client", 1, GROUP, topic).await[0], expected, "{topic}");
     }
 }
 
@@ -139,10 +149,11 @@ async fn a_member_cannot_keep_its_position_in_a_topic_that_was_created_again() {
     fixture.create("orders", 2).await;
     let refused = fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await;
     assert!(matches!(refused, Err(GroupError::Classic(Refusal::UnknownMember))), "{refused:?}");
-    assert_eq!((fixture.committed(0).await, fixture.positions("orders").await), (None, vec![Some(0); 2]));
+    let member = fixture.alone().await;
+    assert_eq!(fixture.committed(0).await, None);
+    assert_eq!(fixture.positions_for("client", 1, GROUP, "orders").await, [Some(0); 2]);
 
     // The members go only once.
-    let member = fixture.alone().await;
     fixture.restart().await;
     fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 7)]).await.unwrap();
 }
@@ -158,7 +169,10 @@ async fn a_member_that_was_just_removed_still_reads_its_other_topics() {
         let is_empty = async || fixture.groups.list().await.unwrap()[0].members == 0;
         fixture.until(async || is_empty().await.then_some(())).await;
     }
-    assert_eq!([fixture.positions("orders").await, fixture.positions("other").await], [[Some(0)]; 2]);
+    fixture.groups.consumer_heartbeat(GROUP, None, subscribing(&["orders", "other"])).await.unwrap();
+    for name in ["orders", "other"] {
+        assert_eq!(fixture.positions_for("client", 1, GROUP, name).await, [Some(0)], "{name}");
+    }
 }
 
 #[tokio::test]
@@ -173,7 +187,7 @@ async fn a_thousand_and_one_readers_survive_a_deletion_that_stores_nothing_for_t
     fixture.crash().await;
     fixture.create("orders", 1).await;
     for group in &groups {
-        assert_eq!(fixture.positions_for("monitor", 0, group, "orders").await, [Some(0)], "{group}");
+        assert_eq!(fixture.positions_of_member(group, "orders").await, [Some(0)], "{group}");
     }
 }
 
@@ -225,8 +239,8 @@ async fn a_reader_that_release_0_6_has_noted_starts_the_next_topic_at_its_first_
     fixture.store_note(NOTE_OF_0_6).await;
     fixture.crash().await;
     fixture.create("visits", 1).await;
-    assert_eq!(fixture.positions_for("monitor", 0, "tracker", "visits").await, [Some(0)]);
-    assert_eq!(fixture.positions_for("monitor", 0, "billing", "visits").await, [None]);
+    assert_eq!(fixture.positions_of_member("tracker", "visits").await, [Some(0)]);
+    assert_eq!(fixture.positions_of_member("billing", "visits").await, [None]);
     let pages = fixture.broker.env().notebook.pages();
     assert_eq!([pages.losses.len(), pages.faults.len(), pages.deleted_topics.len()], [3, 2, 2]);
 }

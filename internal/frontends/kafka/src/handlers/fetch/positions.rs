@@ -16,9 +16,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Call it before the fetch waits for records. The consumer may stop in the meantime.
 pub(super) fn announce(context: &Context, slots: &[Slot<'_>], now: Duration) -> Consumer {
-    let (consumer, first_at) = *context.session.first_fetch.get_or_init(|| (context.consumer(), now));
+    let consumer = *context.session.consumer.get_or_init(|| context.consumer());
     let offsets = slots.iter().filter_map(|slot| Some((slot.log.as_ref().ok()?.id(), slot.offset)));
-    context.broker().env().consumer_watch().note_fetch(consumer, first_at, offsets, now);
+    context.broker().env().consumer_watch().note_fetch(consumer, offsets, now);
     consumer
 }
 
