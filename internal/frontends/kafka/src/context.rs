@@ -3,7 +3,11 @@
 use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{
-    Broker, BrokerHandle, Topic, Topics, groups::Groups, positions::Consumer, unread::Fetcher,
+    Broker, BrokerHandle, Topic, Topics,
+    groups::Groups,
+    positions::Consumer,
+    rules::{Operation, ResourceKind},
+    unread::Fetcher,
 };
 use ottla_network::{ContainerName, Login, Passwords};
 use ottla_protocol::{ErrorCode, RequestHeader, Str, Uuid};
@@ -69,6 +73,24 @@ impl Context {
             fetcher: self.fetcher(),
             connection: self.session.connection.id,
             repeats_resets: self.is_librdkafka(),
+        }
+    }
+
+    pub(crate) fn note_coordinator_request(&self, group: &str) {
+        let (mut asked, now) = (self.session.missing_topics.borrow_mut(), self.broker().clock().monotonic());
+        asked.note_group(group, now, |group, topic| self.report_interest(group, topic));
+    }
+
+    pub(crate) fn note_missing_topic(&self, topic: &str) {
+        let (mut asked, now) = (self.session.missing_topics.borrow_mut(), self.broker().clock().monotonic());
+        asked.note_topic(topic, now, |group, topic| self.report_interest(group, topic));
+    }
+
+    fn report_interest(&self, group: &str, topic: &str) {
+        if self.allows_silently(Operation::Read, ResourceKind::Group, group)
+            && self.allows_silently(Operation::Read, ResourceKind::Topic, topic)
+        {
+            self.broker().env().consumer_watch().note_missing_topic(group, topic);
         }
     }
 

@@ -10,7 +10,7 @@
 //! Modules:
 //! - `connection` reads and writes frames, within the limits of `memory` and `throttle`.
 //! - `session` and `sasl` authenticate, and `permissions` checks each request.
-//! - `fetch_session` and `share_session` remember consumers. `placement`, `zone` and `one_leader` tell clients where to go.
+//! - `fetch_session`, `share_session` and `missing_topics` remember consumers. `placement`, `zone` and `one_leader` tell clients where to go.
 //! - `errors` maps the engine's errors to Kafka's codes.
 
 mod audit;

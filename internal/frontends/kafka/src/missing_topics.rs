@@ -3,10 +3,6 @@
 
 use std::time::Duration;
 
-use ottla_engine::rules::{Operation, ResourceKind};
-
-use crate::context::Context;
-
 /// How long a connection remembers a missing topic, and how many.
 const MEMORY_TIME: Duration = Duration::from_secs(10);
 const TOPICS_MAX: usize = 32;
@@ -29,44 +25,34 @@ enum AskedGroup {
 }
 
 impl MissingTopics {
-    fn forget_old(&mut self, now: Duration) {
-        self.topics.retain(|(_, at)| now < *at + MEMORY_TIME);
-    }
-}
-
-impl Context {
-    pub(crate) fn note_coordinator_request(&self, group: &str) {
-        let mut asked = self.session.missing_topics.borrow_mut();
-        match &asked.group {
+    /// Calls `report` with the group and each topic that its consumer waits for.
+    pub(crate) fn note_group(&mut self, group: &str, now: Duration, report: impl Fn(&str, &str)) {
+        match &self.group {
             AskedGroup::None => {
-                asked.group = AskedGroup::One(group.into());
-                asked.forget_old(self.broker().clock().monotonic());
-                asked.topics.iter().for_each(|(topic, _)| self.report_interest(group, topic));
+                self.group = AskedGroup::One(group.into());
+                self.forget_old(now);
+                self.topics.iter().for_each(|(topic, _)| report(group, topic));
             }
             AskedGroup::One(known) if **known == *group => {}
-            _ => asked.group = AskedGroup::Several,
+            _ => self.group = AskedGroup::Several,
         }
     }
 
-    pub(crate) fn note_missing_topic(&self, topic: &str) {
-        let (mut asked, now) = (self.session.missing_topics.borrow_mut(), self.broker().clock().monotonic());
-        asked.forget_old(now);
-        if ottla_engine::validate(topic).is_err() || asked.topics.iter().any(|(known, _)| **known == *topic) {
+    /// Calls `report` with the group and the topic, if the group's consumer waits for it.
+    pub(crate) fn note_topic(&mut self, topic: &str, now: Duration, report: impl Fn(&str, &str)) {
+        self.forget_old(now);
+        if ottla_engine::validate(topic).is_err() || self.topics.iter().any(|(known, _)| **known == *topic) {
             return;
         }
-        if asked.topics.len() < TOPICS_MAX {
-            asked.topics.push((topic.into(), now));
+        if self.topics.len() < TOPICS_MAX {
+            self.topics.push((topic.into(), now));
         }
-        if let AskedGroup::One(group) = &asked.group {
-            self.report_interest(group, topic);
+        if let AskedGroup::One(group) = &self.group {
+            report(group, topic);
         }
     }
 
-    fn report_interest(&self, group: &str, topic: &str) {
-        if self.allows_silently(Operation::Read, ResourceKind::Group, group)
-            && self.allows_silently(Operation::Read, ResourceKind::Topic, topic)
-        {
-            self.broker().env().consumer_watch().note_missing_topic(group, topic);
-        }
+    fn forget_old(&mut self, now: Duration) {
+        self.topics.retain(|(_, at)| now < *at + MEMORY_TIME);
     }
 }
