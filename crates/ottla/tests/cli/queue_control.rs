@@ -75,13 +75,16 @@ fn old_letters_are_only_counted_and_their_mark_never_expires() {
     let (store, topic) =
         (broker.broker().storage().groups(), broker.broker().topics().named("dlq.q").unwrap().clone());
     for group in ["ottla-resend.q", "ordinary"] {
-        shell.check(&format!("ottla group reset-offsets {group} -t dlq.q --to 1 -y &>/dev/null"), "");
+        shell.check(&format!("ottla group reset-offsets {group} -t dlq.q --to 2 -y &>/dev/null"), "");
         let mut rows = ottla_client::block_on(store.read_offsets(group, vec![topic.offset_key(0)])).unwrap();
         rows.iter_mut().for_each(|row| row.committed_at.0 = 0);
         ottla_client::block_on(store.commit_offsets(group, rows)).unwrap();
     }
-    shell
-        .check("eventually '! ottla group list | grep ordinary'; ottla queue retry q", "Jobs sent again: 1.");
+    shell.check("eventually '! ottla group list | grep ordinary'", "");
+    shell.check(
+        &format!("echo '{letter}' | ottla produce dlq.q --json -q; ottla queue retry q"),
+        "Jobs sent again: 1.",
+    );
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! A group that runs through the deletion of its topic begins the new one at its first record, whichever brokers take part.
 
+use std::{thread, time::Duration};
+
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -13,8 +15,25 @@ use serde_json::{Value, json};
 
 use super::site::{Member, Site, until};
 
+/// Creates the topic with a record in each partition.
 fn create(member: &Member) {
     assert!(member.call("POST", "/api/v1/topics", &json!({"name": "t", "partitions": 2})).0 < 300);
+    let records = [0, 1].map(|partition| json!({"partition": partition, "value": "v"}));
+    assert!(member.call("POST", "/api/v1/topics/t/records", &json!({"records": records})).0 < 300);
+}
+
+/// Waits until the broker knows the topic, and lets a member join there.
+fn join(member: &Member) {
+    thread::park_timeout(Duration::from_secs(5));
+    let joining = ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    assert_eq!(member.kafka.client().call(1, &joining).error_code, ErrorCode::NONE);
 }
 
 fn offsets(member: &Member) -> Vec<i64> {
@@ -37,26 +56,20 @@ fn the_coordinator_or_its_successor_moves_the_group_to_the_first_record() {
             }
             let [other, coordinator] = members;
             create(&other);
-            let joining = ConsumerGroupHeartbeatRequest {
-                group_id: "g".into(),
-                member_id: "m".into(),
-                rebalance_timeout_ms: 60_000,
-                subscribed_topic_names: Some(vec!["t".into()]),
-                topic_partitions: Some(Vec::new()),
-                ..Default::default()
-            };
-            assert_eq!(coordinator.kafka.client().call(1, &joining).error_code, ErrorCode::NONE);
+            join(&coordinator);
             assert_eq!(offsets(&coordinator), [-1, -1]);
             assert!(other.call("DELETE", "/api/v1/topics/t", &Value::Null).0 < 300);
-            if is_killed {
+            let successor = if is_killed {
                 coordinator.host.disconnect();
                 drop(coordinator);
-                create(&other);
-                until(|| other.shards() == SHARDS && offsets(&other) == [0, 0]);
+                until(|| other.shards() == SHARDS);
+                &other
             } else {
-                create(&other);
-                until(|| offsets(&coordinator) == [0, 0]);
-            }
+                &coordinator
+            };
+            create(&other);
+            join(successor);
+            assert_eq!(offsets(successor), [0, 0]);
         });
     }
 }

@@ -1,7 +1,7 @@
-//! Groups and queues meet retention, the disk limit, expiry, deletions and crashes. Each acknowledged record is then delivered,
+//! Groups and queues meet retention, the disk limit, deletions and crashes. Each acknowledged record is then delivered,
 //! still waits, or was reported.
 
-use std::{ops::RangeInclusive, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use ottla_protocol::{
     ErrorCode,
@@ -31,7 +31,7 @@ const SETTINGS: [&str; 4] = [
 ];
 /// Retention takes from the first topic, the disk limit and purges from the second, and the third is deleted.
 const TOPICS: [&str; 3] = ["aged", "large", "doomed"];
-const CAUSES: [&str; 4] = ["retention has", "a request has", "have expired", "was deleted"];
+const CAUSES: [&str; 3] = ["retention has", "a request has", "was deleted"];
 const PARTITIONS: [i32; 2] = [0, 1];
 const STEPS: usize = 80;
 
@@ -40,23 +40,23 @@ enum Brokers {
     Cluster(Vec<Member>, Site),
 }
 
-/// A consumer that resets to the earliest record, and starts at the end without an offset.
+/// A consumer that resets to the earliest record.
 struct Group {
     id: String,
     topic: usize,
     /// It runs in one of this many steps.
     rarity: u64,
     next: [i64; 2],
-    /// How many records it never got. The test does not know whether the last ones arrived before its offsets expired.
-    missed: RangeInclusive<i64>,
+    /// How many records it never got.
+    missed: i64,
 }
 
 struct Run {
     brokers: Brokers,
     random: SeededRandom,
     groups: Vec<Group>,
-    /// The ends of the partitions, and those before the latest step.
-    ends: [[[i64; 2]; 2]; 3],
+    /// The ends of the partitions.
+    ends: [[i64; 2]; 3],
     /// For the queues of the first and the last topic.
     jobs: [i64; 2],
     delivered_jobs: i64,
@@ -201,7 +201,7 @@ impl Run {
                 &format!("topics/{}/records", TOPICS[topic]),
                 json!({"records": records}),
             );
-            self.ends[topic][0][partition] += count;
+            self.ends[topic][partition] += count;
             self.jobs[topic / 2] += if topic == 1 { 0 } else { count };
         }
     }
@@ -214,26 +214,12 @@ impl Run {
             while let (ErrorCode::OFFSET_OUT_OF_RANGE, start) =
                 brokers.fetch(TOPICS[group.topic], at as i32, group.next[at])
             {
-                group.miss(start - group.next[at], 0);
+                group.missed += start - group.next[at];
                 group.next[at] = start;
             }
-            group.next[at] = if reads { ends[group.topic][0][at] } else { group.next[at] };
+            group.next[at] = if reads { ends[group.topic][at] } else { group.next[at] };
         }
         brokers.commit(group);
-    }
-
-    fn restart_expired_groups(&mut self) {
-        for group in &mut self.groups {
-            let ([ends, earlier], present) = (self.ends[group.topic], self.brokers.offsets(group));
-            for at in [0, 1].into_iter().filter(|at| !present[*at]) {
-                let certain = (earlier[at] - group.next[at]).max(0);
-                group.miss(certain, ends[at] - group.next[at] - certain);
-                group.next[at] = ends[at];
-            }
-            if present != [true; 2] {
-                self.brokers.commit(group);
-            }
-        }
     }
 
     fn work(&mut self) {
@@ -250,16 +236,17 @@ impl Run {
     fn replace_last_topic(&mut self) {
         self.brokers.http("DELETE", "topics/doomed", Value::Null);
         self.brokers.create("doomed", json!({"retention.ms": "-1"}), true);
-        let [ends, _] = std::mem::take(&mut self.ends[2]);
+        let ends = std::mem::take(&mut self.ends[2]);
         for group in self.groups.iter_mut().filter(|it| it.topic == 2) {
-            group.miss(ends[0] - group.next[0] + ends[1] - group.next[1], 0);
+            group.missed += ends[0] - group.next[0] + ends[1] - group.next[1];
             group.next = [0; 2];
             self.brokers.commit(group);
         }
     }
 
     fn step(mut self, number: usize) -> Self {
-        self.restart_expired_groups();
+        // Records wait for each group, so no offset expires.
+        assert!(self.groups.iter().all(|it| self.brokers.offsets(it) == [true; 2]));
         match number % 20 {
             7 => self.replace_last_topic(),
             13 => _ = self.brokers.http("DELETE", "topics/large/records", Value::Null),
@@ -273,19 +260,12 @@ impl Run {
         if self.below(4) == 0 {
             self.work();
         }
-        self.ends.iter_mut().for_each(|[ends, earlier]| *earlier = *ends);
         (0..TOPICS.len()).for_each(|topic| self.produce(topic));
         thread::park_timeout(Duration::from_millis(self.below(6000) as u64));
         if number % 30 == 17 {
             self.brokers = self.brokers.crash(self.random.next_u64());
         }
         self
-    }
-}
-
-impl Group {
-    fn miss(&mut self, certain: i64, possible: i64) {
-        self.missed = self.missed.start() + certain..=self.missed.end() + certain + possible;
     }
 }
 
@@ -305,13 +285,8 @@ fn check(brokers: Brokers, seed: u64, further_cause: Option<&str>) {
     brokers.create("aged", json!({"retention.ms": "10000", "segment.ms": "2000"}), true);
     brokers.create("large", json!({}), false);
     brokers.create("doomed", json!({"retention.ms": "-1"}), true);
-    let group = |(topic, rarity)| Group {
-        id: format!("g{topic}-{rarity}"),
-        topic,
-        rarity,
-        next: [0; 2],
-        missed: 0..=0,
-    };
+    let group =
+        |(topic, rarity)| Group { id: format!("g{topic}-{rarity}"), topic, rarity, next: [0; 2], missed: 0 };
     let groups = Vec::from_iter((0..3).flat_map(|topic| [(topic, 1), (topic, 8), (topic, 1000)]).map(group));
     groups.iter().for_each(|it| brokers.commit(it));
     let run = Run {
@@ -324,17 +299,14 @@ fn check(brokers: Brokers, seed: u64, further_cause: Option<&str>) {
     };
     let mut run = (0..STEPS).fold(run, Run::step);
 
-    // Retention empties the first topic, and no offset expires meanwhile.
-    run.restart_expired_groups();
+    // Retention empties the first topic.
     (0..run.groups.len()).for_each(|group| run.consume(group, false));
     thread::park_timeout(Duration::from_secs(30));
     (0..run.groups.len()).for_each(|group| run.consume(group, false));
     thread::park_timeout(Duration::from_secs(25));
     let reports = run.brokers.reports();
     for Group { id, missed, .. } in &run.groups {
-        // A loss can count twice if a review and an expiry find it at the same moment.
-        let expected = *missed.start()..=missed.end() + missed.end() / 10;
-        assert!(expected.contains(&reported(&reports, id)), "{id} has missed {missed:?}: {reports:#?}");
+        assert_eq!(reported(&reports, id), *missed, "{id}: {reports:#?}");
     }
     for cause in CAUSES.into_iter().chain(further_cause) {
         assert!(reports.concat().contains(cause), "{cause}: {reports:#?}");

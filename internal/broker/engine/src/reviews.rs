@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    sync::atomic::{AtomicU64, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -23,13 +23,15 @@ pub(crate) struct Reviews {
     /// The memory for the history of groups, and for the positions of fetches.
     pub(crate) bytes_max: usize,
     pub(crate) bytes: AtomicUsize,
-    is_requested: AtomicBool,
+    /// How many reviews were requested, and how many of these requests a finished review has served.
+    requests: AtomicU64,
+    pub(crate) served: watch::Sender<u64>,
 }
 
 impl Reviews {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        let (is_working, counted, bytes, is_requested) = Default::default();
-        Self { is_working, counted, bytes_max, bytes, is_requested }
+        let (is_working, counted, bytes, requests, served) = Default::default();
+        Self { is_working, counted, bytes_max, bytes, requests, served }
     }
 
     /// The most fetch positions to keep.
@@ -41,12 +43,12 @@ impl Reviews {
         self.counted.lock().get(&log).copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Makes the next review due at once.
-    pub(crate) fn request(&self) {
-        self.is_requested.store(true, Ordering::Release);
+    /// Makes the next review due at once. Returns the number of this request.
+    pub(crate) fn request(&self) -> u64 {
+        self.requests.fetch_add(1, Ordering::AcqRel) + 1
     }
 
-    pub(crate) fn take_request(&self) -> bool {
-        self.is_requested.swap(false, Ordering::AcqRel)
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Acquire)
     }
 }

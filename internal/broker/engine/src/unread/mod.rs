@@ -54,9 +54,11 @@ async fn keep_reviewing(broker: &Arc<Broker>, settings: GroupSettings) {
     let (mut reviewer, reviews) = (Reviewer::new(broker, settings), &broker.env().reviews);
     reviews.is_working.send_replace(true);
     loop {
-        if reviewer.is_due() {
+        let requests = reviews.requests();
+        if requests > *reviews.served.borrow() || reviewer.is_due() {
             let is_working = reviewer.review().await;
             reviews.is_working.send_replace(is_working);
+            reviews.served.send_replace(requests);
         }
         let _ = timeout(reviewer.pause_max(), broker.env().metrics.timer.review_due.notified()).await;
     }
@@ -121,13 +123,9 @@ pub async fn count_losses_first(broker: &Broker, log: &Arc<dyn Log>) {
 
 /// Waits for a review that begins after this call. Tests need it, because their clocks jump.
 pub async fn review_now(broker: &Broker) {
-    let (env, mut results) = (broker.env(), broker.env().reviews.is_working.subscribe());
-    // The first result may be that of a review that had already begun.
-    for _ in 0..2 {
-        env.reviews.request();
-        env.metrics.timer.review_due.notify_one();
-        let _ = results.changed().await;
-    }
+    let (env, request) = (broker.env(), broker.env().reviews.request());
+    env.metrics.timer.review_due.notify_one();
+    let _ = env.reviews.served.subscribe().wait_for(|served| *served >= request).await;
 }
 
 /// The memory of the reviews.

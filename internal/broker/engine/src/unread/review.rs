@@ -114,9 +114,7 @@ impl<'a> Reviewer<'a> {
 
     pub(super) fn is_due(&self) -> bool {
         let now = self.broker.clock().monotonic();
-        self.broker.env().reviews.take_request()
-            || now >= self.next.1
-            || (now >= self.next.0 && self.bounds_checksum() != self.bounds)
+        now >= self.next.1 || (now >= self.next.0 && self.bounds_checksum() != self.bounds)
     }
 
     /// Returns whether it has succeeded. After a failure, the conditions stay as they are.
