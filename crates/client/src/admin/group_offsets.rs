@@ -10,7 +10,7 @@ use ottla_protocol::{
 
 use super::{
     Admin, check,
-    offset_fetch::OffsetFetch,
+    offset_fetch::{OffsetFetch, OffsetKinds},
     split_request::{Partition, ask_all, flatten, partition_name, spread},
     unanswered,
 };
@@ -32,15 +32,26 @@ impl Admin {
         groups: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
         let groups: Vec<String> = groups.into_iter().map(|id| id.as_ref().to_owned()).collect();
-        self.list_group_offsets_boxed(groups).await
+        self.list_group_offsets_boxed(groups, OffsetKinds::Commits).await
+    }
+
+    /// Like [`list_group_offsets`](Self::list_group_offsets). Ottla adds where the groups start in the partitions without a commit.
+    #[doc(hidden)]
+    pub async fn list_group_starts<N: AsRef<str>>(
+        &self,
+        groups: impl IntoIterator<Item = N>,
+    ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
+        let groups: Vec<String> = groups.into_iter().map(|id| id.as_ref().to_owned()).collect();
+        self.list_group_offsets_boxed(groups, OffsetKinds::CommitsAndPositions).await
     }
 
     #[boxed(Sync)]
     async fn list_group_offsets_boxed(
         &self,
         groups: Vec<String>,
+        wanted: OffsetKinds,
     ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
-        let asked = groups.into_iter().map(|id| (id, false)).collect();
+        let asked = groups.into_iter().map(|id| (id, wanted)).collect();
         let listed =
             ask_all::<OffsetFetch>(&self.kafka, &[], asked).await?.into_iter().map(|(id, commits)| {
                 (

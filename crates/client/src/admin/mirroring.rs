@@ -19,7 +19,7 @@ use super::{
     Admin, BROKER_TIMEOUT_MS, check,
     features::ApiVersions,
     group_offsets::outcome,
-    offset_fetch::OffsetFetch,
+    offset_fetch::{OffsetFetch, OffsetKinds},
     split_request::{Partition, SplitRequest, ask_all, flatten, partition_name, topics_of},
     unanswered,
 };
@@ -116,7 +116,8 @@ impl Admin {
         groups: &[String],
         stable: bool,
     ) -> Result<Vec<(String, Result<Arc<[(Partition, Commit)]>, Error>)>, Error> {
-        ask_all::<OffsetFetch>(&self.kafka, &[], groups.iter().map(|id| (id.clone(), stable)).collect()).await
+        let wanted = if stable { OffsetKinds::StableCommits } else { OffsetKinds::Commits };
+        ask_all::<OffsetFetch>(&self.kafka, &[], groups.iter().map(|id| (id.clone(), wanted)).collect()).await
     }
 
     /// Commits offsets with their metadata for a group without members. Returns the partitions that were refused.

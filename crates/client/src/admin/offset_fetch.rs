@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_protocol::{
-    ErrorCode, Str,
+    ErrorCode, Str, WITH_POSITIONS,
     messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse},
 };
 
@@ -22,10 +23,18 @@ type Commits = Arc<[(Partition, Commit)]>;
 
 pub(super) struct OffsetFetch;
 
+/// Which offsets a call wants. It is the same for all its groups.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum OffsetKinds {
+    Commits,
+    /// It waits for open transactions.
+    StableCommits,
+    CommitsAndPositions,
+}
+
 impl SplitRequest for OffsetFetch {
     type Key = String;
-    /// Whether to wait for open transactions. It is the same for all groups of a call.
-    type Question = bool;
+    type Question = OffsetKinds;
     type Request = OffsetFetchRequest;
     type Answer = Commits;
 
@@ -36,8 +45,13 @@ impl SplitRequest for OffsetFetch {
 
     sent_to_coordinator!(Group);
 
-    fn request(part: &[(&String, &bool)]) -> OffsetFetchRequest {
-        let request = OffsetFetchRequest { require_stable: *part[0].1, ..Default::default() };
+    fn request(part: &[(&String, &OffsetKinds)]) -> OffsetFetchRequest {
+        let wanted = *part[0].1;
+        let mut request =
+            OffsetFetchRequest { require_stable: wanted == OffsetKinds::StableCommits, ..Default::default() };
+        if wanted == OffsetKinds::CommitsAndPositions {
+            request.unknown_tagged_fields.insert(WITH_POSITIONS, Bytes::new());
+        }
         if let [(id, _)] = part {
             return OffsetFetchRequest { group_id: id.as_str().into(), topics: None, ..request };
         }
@@ -53,7 +67,7 @@ impl SplitRequest for OffsetFetch {
         OffsetFetchRequest { require_stable: request.require_stable && version >= STABLE_FROM, ..request }
     }
 
-    fn answers(told: OffsetFetchResponse, part: &[(&String, &bool)]) -> Result<Answers<Self>, Error> {
+    fn answers(told: OffsetFetchResponse, part: &[(&String, &OffsetKinds)]) -> Result<Answers<Self>, Error> {
         if let [(id, _)] = part {
             let mut rows =
                 flatten(told.topics.into_iter().map(|it| (it.name, it.partitions))).map(|(topic, it)| {

@@ -15,6 +15,7 @@ mod mirror;
 mod oauth;
 mod ordered;
 mod other_cluster;
+mod positions;
 mod queue;
 mod queue_control;
 mod queue_work;

@@ -128,7 +128,7 @@ fn a_deleted_topic_comes_back_with_its_offsets_settings_and_groups() {
     site.check("ottla storage undelete bucket", "The backup lists no deleted topic. [..]");
     let state = format!(
         "{{ ottla consume orders {FORMAT} | sort; ottla config get --topic orders; ottla topic describe orders -o plain | \
-         tail -n +2 | cut -f 1-7; ottla group describe billing -o plain | grep orders; }}"
+         tail -n +2 | cut -f 1-7; ottla group describe billing -o plain | grep 'orders.[01]'; }}"
     );
     site.change(&format!(
         "seq 11 20 | ottla produce orders -p 0; seq 3 | ottla produce orders -p 1

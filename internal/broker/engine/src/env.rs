@@ -10,7 +10,7 @@ use ottla_storage::{
 };
 
 use crate::{
-    LiveSettings, Notices, Ownership, Topic, failures::Failures, fetch_positions::FetchPositions,
+    LiveSettings, Notices, Ownership, Topic, Topics, failures::Failures, fetch_positions::FetchPositions,
     metrics::Metrics, notebook::Notebook, positions::ConsumerWatch, reader_holds::ReaderHolds,
     reviews::Reviews, settings::BrokerSettings,
 };
@@ -89,6 +89,12 @@ impl Env {
         let now = self.clock.monotonic();
         self.fetch_positions.note_deleted(topics, now);
         self.consumer_watch.resets.note_deleted(topics, now);
+    }
+
+    /// Finds the new topics that those clients will read. Call it before any client can see `topics`.
+    pub(crate) fn note_topics(&self, topics: &Topics) {
+        let now = self.clock.monotonic();
+        self.consumer_watch.resets.note_recreated(self.fetch_positions.note_topics(topics, now), now);
     }
 
     pub(crate) fn settings(&self) -> Arc<BrokerSettings> {

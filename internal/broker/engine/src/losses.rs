@@ -205,6 +205,7 @@ pub(crate) async fn note_restored(
     }
     env.notebook.change(Change::Survived(deleted));
     env.fetch_positions.note_restored(restored);
+    env.consumer_watch.resets.note_restored(restored);
     publish(env, topics);
     env.notebook.synchronize().await.map(|()| records)
 }

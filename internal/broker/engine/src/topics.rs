@@ -244,7 +244,8 @@ impl Topics {
         self.letter_topics
     }
 
-    pub(crate) fn newest_log(&self) -> LogId {
+    /// Each later log has a larger id.
+    pub fn newest_log(&self) -> LogId {
         self.newest_log
     }
 

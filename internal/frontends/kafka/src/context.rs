@@ -11,7 +11,7 @@ use ottla_engine::{
 };
 use ottla_network::{ContainerName, Login, Passwords};
 use ottla_protocol::{ErrorCode, RequestHeader, Str, Uuid};
-use ottla_records::TopicId;
+use ottla_records::{LogId, TopicId};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -79,6 +79,24 @@ impl Context {
     pub(crate) fn note_coordinator_request(&self, group: &str) {
         let (mut asked, now) = (self.session.missing_topics.borrow_mut(), self.broker().clock().monotonic());
         asked.note_group(group, now, |group, topic| self.report_interest(group, topic));
+        self.report_pattern(asked.pattern());
+    }
+
+    /// Only librdkafka stays outside of its group while its pattern matches nothing.
+    pub(crate) fn note_all_topics(&self, topics: &Topics) {
+        if self.is_librdkafka() {
+            let mut asked = self.session.missing_topics.borrow_mut();
+            asked.note_all_topics(topics.newest_log());
+            self.report_pattern(asked.pattern());
+        }
+    }
+
+    fn report_pattern(&self, pattern: Option<(&str, LogId)>) {
+        if let Some((group, newest_log)) = pattern
+            && self.allows_silently(Operation::Read, ResourceKind::Group, group)
+        {
+            self.broker().env().consumer_watch().note_all_topics(group, self.fetcher(), newest_log);
+        }
     }
 
     pub(crate) fn note_missing_topic(&self, topic: &str) {

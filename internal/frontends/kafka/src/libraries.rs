@@ -93,6 +93,11 @@ impl Context {
         names.software.as_deref().or(names.client_id.as_deref()) == Some("sarama")
     }
 
+    /// Whether a request for an offset comes from no consumer. Ottla's consumer names the leader epoch, and its admin client does not.
+    pub(crate) fn asks_as_administrator(&self, leader_epoch: i32) -> bool {
+        leader_epoch < 0 && self.is_one_of(&["ottla-client"])
+    }
+
     pub(crate) fn is_librdkafka(&self) -> bool {
         self.session.connection.names.lock().software.as_deref().is_some_and(is_built_on_librdkafka)
     }

@@ -1,7 +1,10 @@
 //! Notices a consumer that waits for its topic. Some clients join their group only when the topic exists, and others create it first.
 //! So the only sign of their interest is one connection that asks for both the missing topic and the group's coordinator.
+//! With a pattern, it asks for all topics.
 
 use std::time::Duration;
+
+use ottla_records::LogId;
 
 /// How long a connection remembers a missing topic, and how many.
 const MEMORY_TIME: Duration = Duration::from_secs(10);
@@ -13,6 +16,8 @@ pub(crate) struct MissingTopics {
     group: AskedGroup,
     /// With the time of the question.
     topics: Vec<(Box<str>, Duration)>,
+    /// The newest log at its first question for all topics.
+    newest_log: Option<LogId>,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +55,16 @@ impl MissingTopics {
         if let AskedGroup::One(group) = &self.group {
             report(group, topic);
         }
+    }
+
+    pub(crate) fn note_all_topics(&mut self, newest_log: LogId) {
+        self.newest_log.get_or_insert(newest_log);
+    }
+
+    /// If the consumer may wait with a pattern: its group, and the newest log that is older than its wait.
+    pub(crate) fn pattern(&self) -> Option<(&str, LogId)> {
+        let AskedGroup::One(group) = &self.group else { return None };
+        Some((group, self.newest_log?))
     }
 
     fn forget_old(&mut self, now: Duration) {

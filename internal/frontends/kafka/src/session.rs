@@ -108,6 +108,8 @@ pub(crate) struct Session {
     pub(crate) greets_unlike_kafkajs: Cell<bool>,
     /// Whether Metadata may have shown the client [one leader](crate::one_leader) for all partitions.
     pub(crate) may_see_one_leader: Cell<bool>,
+    /// When it has last joined a classic group, unless it has left since.
+    pub(crate) joined_at: Cell<Option<Duration>>,
     pub(crate) missing_topics: RefCell<MissingTopics>,
     /// The zone in the latest client id, or else that of the client's network.
     pub(crate) named_zone: RefCell<Option<Rc<str>>>,
@@ -149,6 +151,7 @@ impl Session {
             may_see_one_leader: Cell::new(false),
             consumer: OnceCell::new(),
             positions_noted_at: Cell::new(None),
+            joined_at: Cell::new(None),
             missing_topics: RefCell::default(),
             named_zone: RefCell::new(None),
             container_name: OnceCell::new(),

@@ -73,7 +73,7 @@ impl Catalog {
     pub(crate) fn publish(&self, change: impl FnOnce(&mut Topics)) {
         let change = |topics: &mut Topics| {
             change(topics);
-            self.env.fetch_positions.note_topics(topics, self.env.clock.monotonic());
+            self.env.note_topics(topics);
         };
         let mut current = self.topics.write();
         if let Some(topics) = Arc::get_mut(&mut current) {

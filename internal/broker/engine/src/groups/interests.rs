@@ -86,6 +86,13 @@ impl Group {
         let parts = &step.context.parts;
         let Subscription::Topics(names) = self.machine.subscription(&step.context.settings) else { return };
         let (topics, now) = (parts.catalog.topics(), parts.env.clock.wall().0);
+        if !names.is_empty()
+            && let Some((fetcher, newest_log)) =
+                parts.env.consumer_watch.patterns.take(&self.id, parts.env.clock.monotonic())
+            && self.machine.has_client(fetcher)
+        {
+            self.newest_log = self.newest_log.min(newest_log);
+        }
         let dropped = self.interests.follow_subscription(&names, &topics, self.newest_log, now);
         if dropped > 0 {
             let why = format!("group {} has too many, so it has forgotten {dropped}", quoted(&self.id));

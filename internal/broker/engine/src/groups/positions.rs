@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_lean::boxed;
-use ottla_records::{Offset, PartitionIndex, TopicId};
+use ottla_records::{LogId, Offset, PartitionIndex, TopicId};
 use ottla_storage::{Log, OffsetKey, PeerService, Shard};
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
@@ -145,6 +145,21 @@ impl Groups {
             noted.await?;
         }
         Ok(answers)
+    }
+
+    /// The positions of a group that has committed, by topic. A commit in the same partition wins.
+    #[boxed]
+    pub async fn list_positions(
+        &self,
+        group: &str,
+    ) -> Result<Vec<(Arc<Topic>, Vec<(i32, Offset)>)>, GroupError> {
+        self.run_short(group, |group, parts| {
+            let (topics, interests) = (parts.catalog.topics(), &group.interests);
+            let names = interests.names().filter(|_| interests.has_committed());
+            let known = names.filter_map(|it| topics.named(it)).filter(|it| !it.is_internal);
+            Ok(known.map(|it| (it.clone(), interests.positions_in(it).collect())).collect())
+        })
+        .await
     }
 
     /// The first records of the partitions in which these commits of a member lie before them.
@@ -290,6 +305,16 @@ impl Group {
         for news in news {
             match news {
                 News::MissingTopic(name) => self.interests.note_missing(&name, None, now),
+                News::AllTopics { .. } if self.has_members() => {}
+                News::AllTopics { fetcher, newest_log } => {
+                    let env = &step.context.parts.env;
+                    env.consumer_watch.patterns.add(
+                        &self.id,
+                        fetcher,
+                        LogId(newest_log),
+                        env.clock.monotonic(),
+                    );
+                }
                 News::Began { topic, partition, offset } => {
                     if let Some(topic) = topics.with_id(TopicId(topic)) {
                         self.interests.set(topic, partition, Offset(offset), now);

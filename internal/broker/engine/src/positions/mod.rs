@@ -3,7 +3,7 @@
 //!
 //! | rule | module |
 //! |---|---|
-//! | 1. A partition that is younger than a group's interest in its topic starts at its first record. | `interests` |
+//! | 1. A partition that is younger than a group's interest in its topic starts at its first record. | `interests`, `patterns` |
 //! | 2. In any other partition, the group keeps the position at which its member began. | `interests`, `starts` |
 //! | 3. A reset after lost records leads to the first record that exists. | `resets` |
 //! | 4. A stopped group keeps its offsets. | `stopped` |
@@ -14,6 +14,7 @@
 
 mod interests;
 mod news;
+mod patterns;
 mod resets;
 mod starts;
 mod stopped;
@@ -29,7 +30,7 @@ pub(crate) use self::{
     starts::{WATCH_CALL, WatchRequest, WatchedPartition},
     stopped::StoppedGroups,
 };
-use self::{news::Outbox, resets::Resets, starts::Starts};
+use self::{news::Outbox, patterns::Patterns, resets::Resets, starts::Starts};
 use crate::fetch_positions::Fetcher;
 
 /// How often old watches and resets are freed.
@@ -51,18 +52,39 @@ pub struct Consumer {
 pub struct ConsumerWatch {
     pub(crate) starts: Starts,
     pub(crate) resets: Resets,
+    pub(crate) patterns: Patterns,
     pub(crate) outbox: Outbox,
 }
 
 impl ConsumerWatch {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        let quarter = bytes_max / 4;
-        Self { starts: Starts::new(2 * quarter), resets: Resets::new(quarter), outbox: Outbox::new(quarter) }
+        let eighth = bytes_max / 8;
+        Self {
+            starts: Starts::new(4 * eighth),
+            resets: Resets::new(2 * eighth),
+            patterns: Patterns::new(eighth),
+            outbox: Outbox::new(eighth),
+        }
     }
 
     /// Notes that one connection has asked for a group's coordinator and for a topic that does not exist.
     pub fn note_missing_topic(&self, group: &str, topic: &str) {
         self.outbox.add(group, News::MissingTopic(topic.into()));
+    }
+
+    /// Notes that one connection has asked for a group's coordinator and for all topics. It did so first when this log was the newest.
+    pub fn note_all_topics(&self, group: &str, fetcher: Fetcher, newest_log: LogId) {
+        self.outbox.add(group, News::AllTopics { fetcher, newest_log: newest_log.0 });
+    }
+
+    /// Whether a topic of this log's name was deleted at this time or later, as far as the broker remembers.
+    pub fn was_deleted_since(&self, log: &dyn Log, time: Duration) -> bool {
+        self.resets.was_deleted_since(log, time)
+    }
+
+    /// Whether a fetch continues at the connection's position in a deleted topic. It must then be out of range.
+    pub fn is_old_position(&self, consumer: Consumer, log: LogId, offset: Offset, now: Duration) -> bool {
+        self.resets.take_old_position(consumer, log, now).is_some_and(|it| it.contains(&offset))
     }
 
     /// Call it when a fetch arrives.
@@ -93,6 +115,8 @@ impl ConsumerWatch {
 
     /// Notes a request for the end of a log. Returns the offset that the consumer must get instead, as far as the log has it.
     pub fn note_latest(&self, consumer: Consumer, log: LogId, now: Duration) -> Option<Offset> {
+        // The consumer chooses a new position.
+        self.resets.take_old_position(consumer, log, now);
         if self.resets.leads_to_start(consumer, log, now) {
             self.starts.note_reset(consumer, log, now, &self.outbox);
             return Some(Offset::ZERO);

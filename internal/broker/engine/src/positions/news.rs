@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::Ownership;
+use crate::{Ownership, fetch_positions::Fetcher};
 
 /// The call that brings news to a coordinator. The JSON of the group's id and its news follows.
 pub(crate) const NEWS_CALL: &[u8] = b"news ";
@@ -17,6 +17,8 @@ pub(crate) const NEWS_CALL: &[u8] = b"news ";
 pub(crate) enum News {
     /// A consumer of the group has asked for this topic, which did not exist.
     MissingTopic(Arc<str>),
+    /// A consumer of the group has asked for all topics. It did so first when this log was the newest.
+    AllTopics { fetcher: Fetcher, newest_log: u64 },
     /// A member has begun at this offset.
     Began { topic: [u8; 16], partition: i32, offset: i64 },
 }

@@ -1,9 +1,12 @@
 //! Rule 3: a consumer whose records are gone gets the first record that exists, when it asks for the end.
 //!
 //! A reset begins with a fetch below the start of a log, or at a position of a deleted topic. The connection's next successful fetch ends it.
+//!
+//! A longer new topic has that position too. So the broker refuses it once, on the connection that was reading the deleted topic.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -18,7 +21,10 @@ use ottla_storage::Log;
 use parking_lot::Mutex;
 
 use super::{BoundsQuestion, Consumer, PURGE_INTERVAL};
-use crate::{Topic, fetch_positions::Fetcher};
+use crate::{
+    Topic,
+    fetch_positions::{Fetcher, OldReader},
+};
 
 /// Java's consumer resets at its next poll, which may take `max.poll.interval.ms`.
 const RESET_TIME: Duration = Duration::from_secs(300);
@@ -27,8 +33,10 @@ const OTHER_CONNECTION_TIME: Duration = Duration::from_secs(10);
 /// How long after a successful fetch librdkafka may repeat its question. It pauses for half a second.
 const REPEAT_TIME: Duration = Duration::from_secs(5);
 const DELETED_TIME: Duration = Duration::from_millis(DAY_MS as u64);
-/// About how much memory a reset and a deleted partition take together.
-const ENTRY_BYTES: usize = 256;
+/// A consumer finds a new topic within this time.
+const OLD_POSITION_TIME: Duration = Duration::from_secs(600);
+/// About how much memory a reset, a deleted partition and an old position take together.
+const ENTRY_BYTES: usize = 320;
 
 #[derive(Default)]
 pub(crate) struct Resets {
@@ -37,7 +45,10 @@ pub(crate) struct Resets {
     open: Mutex<OpenResets>,
     /// The ends of deleted partitions and the times of their deletion, by the names of their logs.
     deleted: Mutex<HashMap<Arc<str>, (Offset, Duration)>>,
-    /// The most resets, and the most deleted partitions.
+    /// Without old positions, a fetch takes no lock. Their lock comes before that of `deleted`.
+    has_old_positions: AtomicBool,
+    old_positions: Mutex<OldPositions>,
+    /// The most resets, deleted partitions and old positions, each.
     len_max: usize,
 }
 
@@ -46,6 +57,13 @@ struct OpenResets {
     /// The key ends with the connection.
     all: SortedMap<(LogId, Fetcher, u64), Reset>,
     purged_at: Duration,
+}
+
+#[derive(Default)]
+struct OldPositions {
+    /// Where a connection may have stood in the deleted partition, by the new log.
+    all: HashMap<(LogId, u64), RangeInclusive<Offset>>,
+    until: Duration,
 }
 
 struct Reset {
@@ -73,6 +91,48 @@ impl Resets {
             deleted.retain(|_, (_, at)| now < *at + age_max);
             age_max /= 2;
         }
+    }
+
+    pub(super) fn was_deleted_since(&self, log: &dyn Log, time: Duration) -> bool {
+        self.deleted.lock().get(&log.name()).is_some_and(|(_, at)| *at >= time)
+    }
+
+    /// Call it before any client can see the new logs.
+    pub(crate) fn note_recreated(&self, readers: Vec<OldReader>, now: Duration) {
+        for OldReader { log, connection, from } in readers {
+            let mut old = self.old_positions.lock();
+            if let Some(&(end, _)) =
+                self.deleted.lock().get(&log.name()).filter(|_| old.all.len() < self.len_max)
+            {
+                old.all.insert((log.id(), connection), from.max(Offset(1))..=end);
+                old.until = now + OLD_POSITION_TIME;
+                self.has_old_positions.store(true, Ordering::Release);
+            }
+        }
+    }
+
+    /// An undelete has brought the old records back, so the old positions are right.
+    pub(crate) fn note_restored(&self, topic: &Topic) {
+        let logs: HashSet<_> = topic.partitions.iter().map(|log| log.id()).collect();
+        self.old_positions.lock().all.retain(|(log, _), _| !logs.contains(log));
+    }
+
+    pub(super) fn take_old_position(
+        &self,
+        consumer: Consumer,
+        log: LogId,
+        now: Duration,
+    ) -> Option<RangeInclusive<Offset>> {
+        if !self.has_old_positions.load(Ordering::Acquire) {
+            return None;
+        }
+        let mut old = self.old_positions.lock();
+        if now >= old.until {
+            *old = OldPositions::default();
+        }
+        let position = old.all.remove(&(log, consumer.connection));
+        self.has_old_positions.store(!old.all.is_empty(), Ordering::Release);
+        position
     }
 
     pub(super) fn begin(&self, consumer: Consumer, log: &dyn Log, offset: Offset, now: Duration) {

@@ -33,7 +33,8 @@ use tokio::time::timeout;
 
 use self::review::Reviewer;
 use crate::{
-    Broker, followed_reads, groups::GroupSettings, losses, notebook::GroupKey, reviews::COUNT_PATIENCE,
+    Broker, followed_reads, groups::GroupSettings, losses, notebook::GroupKey, positions::Consumer,
+    reviews::COUNT_PATIENCE,
 };
 pub use crate::{
     fetch_positions::{Fetched, Fetcher},
@@ -65,15 +66,20 @@ async fn keep_reviewing(broker: &Arc<Broker>, settings: GroupSettings) {
 }
 
 /// Notes the answers to a fetch.
-pub fn note_fetch(broker: &Broker, fetcher: Fetcher, answers: impl Iterator<Item = Fetched>, now: Duration) {
-    let env = broker.env();
+pub fn note_fetch(
+    broker: &Broker,
+    consumer: Consumer,
+    answers: impl Iterator<Item = Fetched>,
+    now: Duration,
+) {
+    let (env, Consumer { fetcher, connection, .. }) = (broker.env(), consumer);
     let view = env.ownership.may_lag().then(|| env.ownership.view());
     let answers = answers.inspect(|fetched| {
         if let Some(view) = &view {
             followed_reads::note(env, view, (fetched.log, fetcher), |unsent| unsent.add_fetch(*fetched));
         }
     });
-    env.fetch_positions.note(fetcher, answers, now, env.reviews.positions_max());
+    env.fetch_positions.note(fetcher, Some(connection), answers, now, env.reviews.positions_max());
 }
 
 /// Notes that a client has found no commit of a group in these partitions.

@@ -56,10 +56,7 @@ impl Reviewer<'_> {
         let (work, offset, idle_ms) = match place.stand {
             Stand::Committed { offset, at } => (offset.0, offset.0, self.broker.clock().wall().0 - at.0),
             Stand::Fetched(_) if known?.wait.verdict() == Verdict::Healthy => {
-                if known?.wait.still_ms(now) < ABSENCES_MAX.saturating_mul(self.patience_ms) {
-                    pass.seen.insert(key);
-                    pass.logs_of_members.insert(log.id());
-                }
+                self.await_member(key, &known?, pass);
                 return None;
             }
             Stand::Fetching(offset) | Stand::Fetched(offset) => (offset.0, offset.0, 0),
@@ -135,6 +132,17 @@ impl Reviewer<'_> {
         let least_age_ms = ages.into_iter().flatten().min().filter(|_| look.lag() > 0);
         let tracked = Tracked { wait, empty_until, timestamp, least_age_ms, basis };
         Some((Observed { place, key, bounds, tracked, look, lost, skipped }, pause_ms))
+    }
+
+    /// Keeps the history of a member that has left before it was stuck.
+    pub(super) fn await_member(&self, key: PairKey, known: &Tracked, pass: &mut Pass) {
+        if known.basis == Basis::Fetch
+            && known.wait.verdict() == Verdict::Healthy
+            && known.wait.still_ms(pass.now) < ABSENCES_MAX.saturating_mul(self.patience_ms)
+        {
+            pass.seen.insert(key);
+            pass.logs_of_members.insert(key.log());
+        }
     }
 
     /// The offset at which a consumer of the group has started, if that was the end, and records have waited from `from` on.

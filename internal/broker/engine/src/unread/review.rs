@@ -23,7 +23,7 @@ use crate::{
     groups::GroupSettings,
     internal::MARK_PREFIX,
     losses::{self, Count},
-    notebook::{Basis, Change, LossCause, PairKey, Tracked},
+    notebook::{Basis, Change, GroupKey, LossCause, PairKey, Tracked},
     settings::Value,
 };
 
@@ -159,9 +159,10 @@ impl<'a> Reviewer<'a> {
         let fetches = self.fetches(&topics);
         pass.late_starts = broker.env().fetch_positions.late_starts();
         pass.has_backlog = !fetches.late.is_empty() || !pass.late_starts.is_empty();
+        let mut unlisted: HashSet<_> = fetches.earlier.keys().copied().collect();
         loop {
             let mut page = broker.storage().groups().list_groups(last.as_deref(), GROUP_PAGE).await?;
-            let Some(end) = page.last() else { return Ok(()) };
+            let Some(end) = page.last() else { break };
             last = Some(end.id.clone());
             page.retain(|it| !it.id.starts_with(MARK_PREFIX));
             let reading =
@@ -171,8 +172,14 @@ impl<'a> Reviewer<'a> {
                 pass.cost += TIME_PER_GROUP + TIME_PER_PLACE * places.len() as u32;
                 self.excuse_late_members(group, pass).await?;
                 self.judge_group(group, &places, pass).await?;
+                unlisted.remove(&GroupKey::of(&group.id));
             }
         }
+        // The broker deletes a group without commits between two starts of its consumer.
+        for (key, known) in self.tracked.iter().filter(|(key, _)| unlisted.contains(&key.group())) {
+            self.await_member(*key, known, pass);
+        }
+        Ok(())
     }
 
     /// Notes the deletions before any offset is read. A later deletion belongs to the next review.

@@ -52,6 +52,7 @@ pub(crate) fn handle(
             return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
         }
     };
+    context.session.joined_at.set(Some(context.broker().clock().monotonic()));
     let (broker, groups) = (context.broker().clone(), context.groups.clone());
     let stopping = context.stopping.clone();
     let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());

@@ -25,6 +25,7 @@ use crate::{
 const SEVERAL_FROM: i16 = 3;
 
 pub(crate) fn handle(context: &Context, call: Call, request: LeaveGroupRequest) -> Reply {
+    context.session.joined_at.set(None);
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }

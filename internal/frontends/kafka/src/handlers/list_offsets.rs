@@ -61,7 +61,9 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
     let look_up = async |log: Option<&Arc<dyn Log>>, asked: &ListOffsetsPartition| {
         let (index, now) = (asked.partition_index, context.broker().clock().monotonic());
         let earlier = log
-            .filter(|_| asked.timestamp == LATEST)
+            .filter(|_| {
+                asked.timestamp == LATEST && !context.asks_as_administrator(asked.current_leader_epoch)
+            })
             .and_then(|log| watch.note_latest(consumer, log.id(), now));
         match call.version {
             0 => respond_with_list(index, list(&context, &followed, log, asked, earlier).await),

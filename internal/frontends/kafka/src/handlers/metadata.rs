@@ -69,6 +69,7 @@ async fn answer(
     let mut found_topics = Vec::new();
     if all {
         let known = context.broker().topics();
+        context.note_all_topics(&known);
         let visible = known
             .listed()
             .filter(|topic| context.allows_silently(Operation::Describe, ResourceKind::Topic, &topic.name));

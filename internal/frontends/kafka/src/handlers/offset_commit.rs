@@ -70,9 +70,11 @@ fn handle_known(context: &Context, call: Call, request: OffsetCommitRequest) -> 
     let mut commit = Commit::new(context, &request);
     let known = context.broker().topics();
     let find = |topic: &OffsetCommitRequestTopic| {
-        allowed.and_then(|()| {
-            find(context, &known, &topic.name, (call.version >= BY_ID_FROM).then_some(topic.topic_id))
-        })
+        allowed?;
+        let topic =
+            find(context, &known, &topic.name, (call.version >= BY_ID_FROM).then_some(topic.topic_id))?;
+        let is_old = request.generation_id_or_member_epoch < 0 && was_member_of_deleted(context, topic);
+        if is_old { Err(ErrorCode::UNKNOWN_MEMBER_ID) } else { Ok(topic) }
     };
     let topics = request.topics.into_iter().map(|topic| commit.take(find(&topic), topic)).collect();
     let mut response = OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
@@ -97,6 +99,15 @@ fn handle_known(context: &Context, call: Call, request: OffsetCommitRequest) -> 
         }
         frame(call.correlation_id, call.version, &response)
     })))
+}
+
+/// Whether the connection has joined its group before the topic was created again. aiokafka commits its old position without
+/// a membership, when it learns that the group has removed it.
+fn was_member_of_deleted(context: &Context, topic: &Topic) -> bool {
+    let (joined_at, watch) = (context.session.joined_at.get(), context.broker().env().consumer_watch());
+    joined_at
+        .zip(topic.partition(0))
+        .is_some_and(|(joined_at, log)| watch.was_deleted_since(&**log, joined_at))
 }
 
 /// The part of a request that can be committed.

@@ -24,7 +24,7 @@ use ottla_engine::{
 };
 use ottla_lean::LeanSort;
 use ottla_protocol::{
-    EncodeError, ErrorCode, Str,
+    EncodeError, ErrorCode, Str, WITH_POSITIONS,
     messages::offset_fetch::{
         OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
         OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
@@ -67,7 +67,9 @@ async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Re
     loop {
         let space = ResponseMemory::wait(context.broker(), &context.memory, bytes).await;
         let (context, listed, require_stable) = (context.clone(), HashSet::new(), request.require_stable);
-        let mut fetch = Fetch { context, call, bytes: 0, space: Some(space), listed, require_stable };
+        let with_positions = request.unknown_tagged_fields.get(WITH_POSITIONS).is_some();
+        let mut fetch =
+            Fetch { context, call, bytes: 0, space: Some(space), listed, require_stable, with_positions };
         let response = respond(&mut fetch, request.clone()).await;
         match fetch.space {
             Some(space) => return Ok(space.attach(frame(call.correlation_id, call.version, &response)?)),
@@ -111,6 +113,7 @@ struct Fetch {
     /// Groups for which the response already lists all offsets.
     listed: HashSet<Str>,
     require_stable: bool,
+    with_positions: bool,
 }
 
 /// Why the offsets of a group cannot be returned.
@@ -197,7 +200,7 @@ impl Fetch {
             let rows =
                 self.context.groups.fetch_offsets(&group.group_id, claim.clone(), page.to_vec()).await?;
             for row in rows {
-                self.count(&row)?;
+                self.count(PARTITION_BYTES + row.metadata.len())?;
                 commits.extend((row.offset.0 >= 0).then_some((row.key, row.offset)));
                 if let Some(&(topic, partition)) = places.get(&row.key) {
                     group.topics[topic].partitions[partition] = committed(row);
@@ -303,7 +306,7 @@ impl Fetch {
                 if last.is_some_and(|(_, visible)| !visible) {
                     continue;
                 }
-                self.count(&row)?;
+                self.count(PARTITION_BYTES + row.metadata.len())?;
                 if is_next {
                     group.topics.push(OffsetFetchResponseTopics {
                         name: Str::from(&*row.topic_name),
@@ -320,9 +323,37 @@ impl Fetch {
             }
             match page.next {
                 Some(next) => from = Some(next),
+                None if self.with_positions => return self.add_positions(group).await,
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Adds the positions in the partitions without a commit. A topic can then appear twice.
+    async fn add_positions(&mut self, group: &mut OffsetFetchResponseGroup) -> Result<(), Failed> {
+        let mut listed = HashSet::new();
+        for topic in &group.topics {
+            let commits = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
+            listed.extend(commits.map(|it| (topic.topic_id, it.partition_index)));
+        }
+        for (topic, mut positions) in self.context.groups.list_positions(&group.group_id).await? {
+            let topic_id = topic.id.0.into();
+            positions.retain(|(index, _)| !listed.contains(&(topic_id, *index)));
+            if !positions.is_empty()
+                && self.context.allows_silently(Operation::Describe, ResourceKind::Topic, &topic.name)
+            {
+                self.count(positions.len() * PARTITION_BYTES)?;
+                let partitions =
+                    positions.into_iter().map(|(index, offset)| uncommitted(topic.offset_key(index), offset));
+                group.topics.push(OffsetFetchResponseTopics {
+                    name: Str::from(&*topic.name),
+                    topic_id,
+                    partitions: partitions.collect(),
+                    ..OffsetFetchResponseTopics::default()
+                });
+            }
+        }
+        Ok(())
     }
 
     /// The partitions whose offsets the client must ask for again, sorted.
@@ -330,10 +361,10 @@ impl Fetch {
         if self.require_stable { self.context.groups.unstable_offsets(group).await } else { Ok(Vec::new()) }
     }
 
-    /// Counts the bytes that an offset adds to the response.
-    fn count(&mut self, row: &OffsetRow) -> Result<(), Failed> {
+    /// Counts the bytes that offsets add to the response.
+    fn count(&mut self, bytes: usize) -> Result<(), Failed> {
         let memory = &self.context.memory;
-        self.bytes += PARTITION_BYTES + row.metadata.len();
+        self.bytes += bytes;
         if self.bytes > memory.plan.list_bytes_max {
             return Err(Failed::TooLarge);
         }

@@ -17,7 +17,7 @@ use ottla_protocol::{
         list_groups::ListGroupsRequest,
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         metadata::{MetadataRequest, MetadataRequestTopic},
-        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition},
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
     },
 };
@@ -189,11 +189,21 @@ fn leave(client: &mut TestClient, member: &Member) {
 
 /// Asks for an offset of partition 0 of `orders`.
 fn list(client: &mut TestClient, timestamp: i64) -> i64 {
-    let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+    list_in_epoch(client, timestamp, -1)
+}
+
+fn list_in_epoch(client: &mut TestClient, timestamp: i64, current_leader_epoch: i32) -> i64 {
+    let partitions = vec![ListOffsetsPartition { timestamp, current_leader_epoch, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: "orders".into(), partitions, ..Default::default() }];
     let answer = client.call(7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
     assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NONE);
     answer.topics[0].partitions[0].offset
+}
+
+fn greet_as(client: &mut TestClient, library: &str) {
+    let (client_software_name, client_software_version) = (library.into(), "1".into());
+    client
+        .call(3, &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() });
 }
 
 fn ask_for_coordinator(client: &mut TestClient, group: &str) {
@@ -403,6 +413,68 @@ fn a_reset_from_a_position_of_a_deleted_topic_leads_to_the_first_record() {
 }
 
 #[test]
+fn a_connection_cannot_continue_at_its_old_position_in_a_longer_new_topic() {
+    for case in ["continues", "asks for the end", "seeks back", "is new"] {
+        let mut site = Site::new();
+        let mut consumer = site.connect();
+        site.write(0, 10);
+        site.write(0, 10);
+        assert_eq!(site.fetch(&mut consumer, 10), ErrorCode::NONE);
+        site.recreate();
+        site.write(0, 20);
+        match case {
+            "continues" => {
+                assert_eq!(site.fetch(&mut consumer, 20), ErrorCode::OFFSET_OUT_OF_RANGE);
+                assert_eq!(list(&mut consumer, LATEST), 0);
+            }
+            "asks for the end" => assert_eq!(list(&mut consumer, LATEST), 20),
+            "seeks back" => assert_eq!(site.fetch(&mut consumer, 5), ErrorCode::NONE),
+            _ => consumer = site.connect(),
+        }
+        assert_eq!(site.fetch(&mut consumer, 20), ErrorCode::NONE, "{case}");
+    }
+}
+
+#[test]
+fn a_removed_member_cannot_commit_its_old_position_as_an_outsider() {
+    let mut site = Site::new();
+    let mut consumer = site.connect();
+    let member = join(&mut consumer, "");
+    site.recreate();
+    site.write(0, 100);
+    let heartbeat = members::heartbeat_of(&member);
+    assert!(eventually(|| consumer.call(4, &heartbeat).error_code == ErrorCode::UNKNOWN_MEMBER_ID));
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset: 40, ..Default::default() }];
+    let topics = vec![OffsetCommitRequestTopic { name: "orders".into(), partitions, ..Default::default() }];
+    let answer =
+        consumer.call(8, &OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() });
+    assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(site.offset_for_member(GROUP, "orders", &site.orders), 0);
+}
+
+#[test]
+fn a_topic_that_librdkafka_awaits_with_a_pattern_starts_at_its_first_record() {
+    let mut site = Site::new();
+    let mut consumer = site.connect();
+    greet_as(&mut consumer, "librdkafka");
+    ask_for_coordinator(&mut consumer, GROUP);
+    consumer.call(9, &MetadataRequest { topics: None, ..Default::default() });
+    site.await_questions(GROUP);
+    let events = create(&mut site.admin, "events", 1);
+    members::enter(&mut consumer, GROUP, "m", &["events", "orders"]);
+    let offsets = [&events, &site.orders].map(|topic| committed(&mut consumer, GROUP, topic, 0));
+    assert_eq!(offsets, [0, NO_OFFSET]);
+}
+
+#[test]
+fn our_admin_client_sees_the_true_end_during_a_reset_of_its_consumer() {
+    let site = Site::with_lost_records();
+    let mut client = site.out_of_range_at(2);
+    greet_as(&mut client, "ottla-client");
+    assert_eq!([list(&mut client, LATEST), list_in_epoch(&mut client, LATEST, 0)], [10, 5]);
+}
+
+#[test]
 fn a_successful_fetch_ends_a_reset() {
     let site = Site::with_lost_records();
     let mut consumer = site.out_of_range_at(2);
@@ -415,12 +487,7 @@ fn only_a_member_that_uses_sarama_gets_its_commit_raised_to_the_first_record() {
     let site = Site::with_lost_records();
     let offset = |client_id, software: &str| {
         let mut client = site.broker.client().named(client_id);
-        let versions = ApiVersionsRequest {
-            client_software_name: software.into(),
-            client_software_version: "1.45.0".into(),
-            ..Default::default()
-        };
-        assert_eq!(client.call(3, &versions).error_code, ErrorCode::NONE);
+        greet_as(&mut client, software);
         committed(&mut client, GROUP, &site.orders, 0)
     };
     join(&mut site.connect(), "");

@@ -2,6 +2,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use ottla_lean::task::block_thread_on;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -234,7 +235,13 @@ fn a_consumer_in_a_loop_of_crashes_stays_stuck_until_it_gets_past_its_record() {
     let mut site = Site::new(dir.path());
     let topic = create(&mut site.client, "orders", 1);
     site.produce(&topic, 500);
-    for _ in 0..7 {
+    for round in 0..7 {
+        if round == 5 {
+            // Ten minutes have passed, so the broker deletes the empty group.
+            let store = site.broker.storage().groups();
+            assert!(eventually(|| block_thread_on(store.load_group("reader")).unwrap().is_none()));
+            site.wait(0);
+        }
         let member = site.join("reader");
         assert_eq!(members::committed(&mut site.client, "reader", &topic, 0), -1);
         site.fetch(&topic, 0);
@@ -309,6 +316,8 @@ fn an_old_position_in_a_new_topic_is_a_loss_unless_the_consumer_or_its_group_goe
         delete_orders(&mut site);
         let topic = create(&mut site.client, "orders", 1);
         site.produce(&topic, 50);
+        // The broker knows only the old connection.
+        site.client = site.broker.client();
         assert_eq!(site.fetch(&topic, 30), ErrorCode::NONE);
         if let Some(member) = member {
             join_again(&mut site, &member);

@@ -19,6 +19,8 @@ pub struct Range {
     pub first: i64,
     /// The offset of `--from`, within the log.
     pub from: i64,
+    /// Where a member starts if its group has no commit here.
+    pub start: i64,
     /// The offset of `--until`, at most the end of the log. Without the flag, the largest offset.
     pub until: i64,
 }
@@ -67,8 +69,12 @@ pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<Sor
             ));
         }
     }
-    let ranges =
-        firsts.into_iter().zip(froms).zip(untils).map(|((first, from), until)| Range { first, from, until });
+    let ranges = firsts.into_iter().zip(froms).zip(untils).map(|((first, from), until)| Range {
+        first,
+        from,
+        start: from,
+        until,
+    });
     Ok(partitions.into_iter().zip(ranges).collect())
 }
 

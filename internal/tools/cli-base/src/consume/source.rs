@@ -85,6 +85,14 @@ impl Source {
             if context.property("enable.auto.commit") == Some("false") {
                 terminal::note("The group commits nothing, because enable.auto.commit is false.");
             }
+            if flags.from == Some(Position::End) {
+                // A position wins over the end, as in any other member of the group.
+                let starts = kafka.admin().list_group_starts([&group]).await?.remove(0).1?;
+                for (partition, range) in &mut ranges {
+                    range.start =
+                        starts.get(partition).map_or(range.from, |it| range.from.min(*it).max(range.first));
+                }
+            }
             let member = match &flags.include {
                 Some(pattern) => builder.group_id(&group).subscribe_pattern(pattern)?,
                 None => builder.group_id(&group).subscribe(&flags.topics)?,
@@ -352,10 +360,11 @@ impl Source {
         let Reader::Member { member, .. } = &mut self.reader else { return Ok(()) };
         let mut is_overruled = false;
         for ((topic, number), range) in assigned.iter().filter_map(|it| self.ranges.get_key_value(it)) {
-            match member.committed(topic, *number) {
-                Some(offset) => is_overruled |= offset != range.from,
-                None => member.seek(topic, *number, StartAt::Offset(range.from))?,
+            let committed = member.committed(topic, *number);
+            if committed.is_none() {
+                member.seek(topic, *number, StartAt::Offset(range.start))?;
             }
+            is_overruled |= committed.unwrap_or(range.start) != range.from;
         }
         if is_overruled && self.has_from {
             terminal::note(

@@ -1,6 +1,6 @@
 //! How far groups are behind the ends of their partitions.
 //!
-//! Without a commit, nobody but the consumer knows where it stands in a partition: it may have started at the end, or it may be
+//! Without a commit or a position, nobody but the consumer knows where it stands in a partition: it may have started at the end, or it may be
 //! stuck at the beginning. So the records there count as uncommitted, and not as lag.
 
 use std::collections::HashMap;
@@ -18,7 +18,7 @@ use crate::{failure::Result, lookup::Partition, position};
 /// Where a group stands in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
-    /// The committed offset, or the start offset of a share group. `None` if the group has none here.
+    /// The committed offset or the position, or the start offset of a share group. `None` if the group has none here.
     pub committed: Option<i64>,
     /// The first offset and the end of the log, if known.
     pub bounds: Option<(i64, i64)>,
@@ -70,7 +70,7 @@ pub async fn offsets(admin: &Admin, groups: &[(&str, bool)]) -> Result<Vec<Resul
     let ids =
         |wanted| groups.iter().filter(move |(_, is_share)| *is_share == wanted).map(|(id, _)| *id).collect();
     let (committed, starts) = tokio::join!(
-        portions::ask(ids(false), |ids| admin.list_group_offsets(ids)),
+        portions::ask(ids(false), |ids| admin.list_group_starts(ids)),
         portions::ask(ids(true), |ids| admin.list_share_group_offsets(ids))
     );
     let of_commit =

@@ -128,7 +128,7 @@ async fn delete_offsets(
     if find(admin, id).await?.is_share_group() {
         return delete_share_offsets(admin, id, topics, consent, context).await;
     }
-    let committed = admin.list_group_offsets([id]).await?.remove(0).1?;
+    let committed = lag::committed(admin, id, false).await?;
     let mut partitions = selected(admin, topics).await?;
     partitions.retain(|it| committed.contains_key(it));
     if partitions.is_empty() {

@@ -53,7 +53,7 @@ async fn answer(context: Context, call: Call, request: FetchRequest) -> Result<F
     }
     context.pause_if_wide(fetching.partitions.len()).await;
     let mut slots = slots::resolve(&context, call, &request, &fetching.partitions).await;
-    let consumer = positions::announce(&context, &slots, clock.monotonic());
+    let consumer = positions::announce(&context, &mut slots, clock.monotonic());
     let first = memory::first_partition(&context, &fetching);
     slots.rotate_left(first);
     let deadline = deadline(&context, &request, &slots).await;

@@ -8,23 +8,31 @@ use ottla_engine::{
 };
 use ottla_protocol::ErrorCode;
 
-use super::slots::Slot;
+use super::{response::PartitionResult, slots::Slot};
 use crate::context::Context;
 
 /// A connection reports the positions of its idle partitions only this often.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Call it before the fetch waits for records. The consumer may stop in the meantime.
-pub(super) fn announce(context: &Context, slots: &[Slot<'_>], now: Duration) -> Consumer {
+pub(super) fn announce(context: &Context, slots: &mut [Slot<'_>], now: Duration) -> Consumer {
     let consumer = *context.session.consumer.get_or_init(|| context.consumer());
+    let watch = context.broker().env().consumer_watch();
     let offsets = slots.iter().filter_map(|slot| Some((slot.log.as_ref().ok()?.id(), slot.offset)));
-    context.broker().env().consumer_watch().note_fetch(consumer, offsets, now);
+    watch.note_fetch(consumer, offsets, now);
+    for slot in slots {
+        if let Some(log) =
+            slot.stale_log().filter(|log| watch.is_old_position(consumer, log.id(), slot.offset, now))
+        {
+            slot.result = PartitionResult::failed(ErrorCode::OFFSET_OUT_OF_RANGE, Some(log.bounds()));
+            slot.role = None;
+        }
+    }
     consumer
 }
 
 pub(super) async fn report(context: &Context, consumer: Consumer, slots: &[Slot<'_>], now: Duration) {
-    let (session, fetcher, watch) =
-        (&context.session, consumer.fetcher, context.broker().env().consumer_watch());
+    let (session, watch) = (&context.session, context.broker().env().consumer_watch());
     let succeeded =
         slots.iter().filter(|slot| slot.result.error == ErrorCode::NONE && slot.result.preferred.is_none());
     watch.note_success(consumer, succeeded.flat_map(|slot| &slot.log).map(|log| log.id()), now);
@@ -45,7 +53,7 @@ pub(super) async fn report(context: &Context, consumer: Consumer, slots: &[Slot<
             if result.bytes > 0 && !result.more { bounds.last_stable.max(*offset) } else { *offset };
         Some(Fetched { log: log.as_ref().ok()?.id(), from: *offset, reached, is_eventful })
     });
-    note_fetch(context.broker(), fetcher, fetched, now);
+    note_fetch(context.broker(), consumer, fetched, now);
     if has_lost {
         let starts = slots.iter().filter(|slot| is_overtaken(slot));
         let starts =
