@@ -249,6 +249,59 @@ fn a_plain_group_that_becomes_a_queue_keeps_its_letters_without_a_limit() {
 }
 
 #[test]
+fn apply_takes_a_default_topic_over_as_create_does() {
+    let apply = "echo '[queues.q]' >file; ottla apply file >out 2>&1; ottla apply file --check";
+    for (other, letters) in [("other", "dlq.q"), ("dlq.q", "dlq.q-8e35c2cd")] {
+        let broker = TestBroker::start(&[]);
+        Shell::new(broker.address()).check(&format!("ottla topic create {other} >out"), "");
+        let shell = plain_group(broker.address());
+        let age = || broker.broker().topics().named(letters).unwrap().settings.retention_age;
+        assert!(age().is_some());
+        shell.check(apply, "There is nothing to change.");
+        shell.check(LETTERS, "0:0\t1\texit code 1\ta");
+        assert_eq!(age(), None);
+        assert_eq!(
+            broker.broker().live_settings().queue_settings("q").dead_letters.as_deref(),
+            Some(letters)
+        );
+        // A limit that somebody sets afterwards stays.
+        shell.check(
+            &format!("ottla config set --topic {letters} retention.ms=30d --yes >out 2>&1; {apply}"),
+            "There is nothing to change.",
+        );
+        assert!(age().is_some());
+        shell.check("ottla apply --export >file; ottla apply file --check", "There is nothing to change.");
+    }
+}
+
+#[test]
+fn a_deleted_group_causes_no_warning_and_a_new_queue_takes_its_letters_over() {
+    let broker = TestBroker::start(&[]);
+    let shell = plain_group(broker.address());
+    assert_eq!(broker.measured("queue-dead-letters"), ["q: open letters: 1"]);
+    shell.check("ottla group delete q -y", "Deleted group q.");
+    assert_eq!(broker.measured("queue-dead-letters"), [""; 0]);
+    shell.check(&format!("ottla queue create q >out; {LETTERS}"), "0:0\t1\texit code 1\ta");
+    assert_eq!(broker.broker().topics().named("dlq.q").unwrap().settings.retention_age, None);
+}
+
+#[test]
+fn doctors_fix_at_the_limit_of_default_topics_keeps_the_copies() {
+    let broker = TestBroker::start(&["queue.max.dead.letter.topics=0"]);
+    let shell = Shell::new(broker.address());
+    let fail = |job| format!("echo {job} | ottla produce q -q; {WORK} --reject-on 1 -- false >out");
+    shell
+        .check("ottla topic create q -p 1 >out; ottla group reset-offsets q --share -t q --to 0 -y >out", "");
+    shell.check(&fail("a"), "");
+    assert!(eventually(|| !broker.measured("dead-letters-blocked").is_empty()));
+    let finding = shell.run("ottla doctor -o plain | grep dead-letters-blocked | cut -f6");
+    let fix = finding.lines().next().unwrap().replace("GROUP", "q").replace("TOPIC", "dlq.jobs");
+    let create = "ottla topic create dlq.jobs -p 1 --set errors.deadletterqueue.group.enable=true";
+    shell.check(&format!("{create} >out; {fix} >out; {}", fail("b")), "");
+    shell.check("eventually 'ottla consume dlq.jobs --until end | sort | xargs | grep -x \"a b\"'", "a b");
+}
+
+#[test]
 fn a_queue_without_its_topics_does_not_look_empty() {
     let (_broker, shell) = start(&[]);
     let script = format!(

@@ -11,7 +11,7 @@ use ottla_storage::{
     conditions::{Case, CaseSize, CommandKind, Named},
 };
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     Monitor, PATIENCE,
@@ -73,10 +73,17 @@ fn without_owner(RouteKey { has_dead_letters, target, source }: RouteKey) -> Cas
 pub(super) async fn measure_letters(monitor: &Monitor) {
     let groups = monitor.delivery.groups_with_letter_topics();
     let counts = count_letters_of(&monitor.delivery, groups, Instant::now() + PATIENCE).await;
+    let deadline = Instant::now() + PATIENCE;
     let (conditions, now) = (&monitor.env.conditions, monitor.env.clock.wall());
     let (mut new, mut old, mut is_unknown) = (Vec::new(), Vec::new(), false);
     let before = conditions.cases(QUEUE_DEAD_LETTERS.code);
     for (group, count) in &counts {
+        // The letters of a deleted group are ordinary records, which nobody can retry or discard.
+        if count.newest.is_some()
+            && matches!(timeout_at(deadline, is_deleted(monitor, group)).await, Ok(Ok(true)))
+        {
+            continue;
+        }
         let bound = if count.is_partial { "at least " } else { "" };
         let case =
             about(group, &format_args!("open letters: {bound}{}", count.letters)).with_size(count.letters);
@@ -95,6 +102,11 @@ pub(super) async fn measure_letters(monitor: &Monitor) {
     if is_unknown {
         conditions.set_unknown(&QUEUE_DEAD_LETTERS, &"the broker has not read all dead letters yet");
     }
+}
+
+async fn is_deleted(monitor: &Monitor, group: &str) -> Result<bool, StateStoreError> {
+    let store = monitor.env.storage.groups();
+    Ok(store.load_group(group).await?.is_none() && store.shares(group, None).await?.is_empty())
 }
 
 /// A case about a group, whose name ends the command.
@@ -141,13 +153,16 @@ fn little_space(monitor: &Monitor, waiting: &[Waiting]) -> Option<Case> {
 /// One case for each topic that cannot take its records. In a cluster, one broker reports each topic.
 fn blocked(monitor: &Monitor, waiting: &[Waiting], has_dead_letters: bool) -> Vec<Case> {
     let creates_topics = has_dead_letters && monitor.env.settings().queues.creates_dead_letter_topics;
-    let case = |Waiting { topic, records, obstacle, .. }: &Waiting| {
+    let case = |Waiting { topic, records, obstacle, has_default_copies, .. }: &Waiting| {
         let obstacle = obstacle.as_ref().filter(|it| !(creates_topics && **it == Obstacle::Missing))?;
         let detail = format!("{obstacle}; records that wait: {records}");
         let mut case = Case::new(topic, &detail).naming(Named::Topic(topic.to_string()));
         case.argument = (*obstacle == Obstacle::Missing).then(|| topic.to_string());
-        let words =
+        let mut words =
             remedy(obstacle, has_dead_letters, if has_dead_letters { "GROUP" } else { "SOURCE" }, topic);
+        if *has_default_copies && !matches!(obstacle, Obstacle::Missing | Obstacle::NotEnabled) {
+            words += " errors.deadletterqueue.copy.record.enable=true";
+        }
         Some(case.with_command(CommandKind::Client, format!("ottla {words}")))
     };
     let own = waiting.iter().filter(|it| monitor.env.ownership.coordinates(&it.topic));

@@ -168,6 +168,7 @@ impl Delivery {
             .named(name)
             .filter(|it| it.settings.takes_dead_letters)
             .map(|it| it.name.clone());
+        let origins = Vec::from_iter(topic.iter().flat_map(|it| it.given.origins())).join(",");
         // The other letters only take the timestamp of their job, and can do without it.
         let needs_records = copies_records
             || letter_topic.is_some()
@@ -175,6 +176,7 @@ impl Delivery {
         'read: {
             let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back()) else { break 'read };
             let (source, wanted, notes) = (queue.clone(), dead.clone(), notes.clone());
+            let origins = origins.clone();
             let build = move |record: &Record<'_>| {
                 let (&offset, &death) = wanted.get_key_value(&record.offset.0)?;
                 let path = letter_topic.as_ref().and_then(|topic| letter::path(record, topic));
@@ -186,6 +188,7 @@ impl Delivery {
                         copy: if copies_records { *job } else { empty },
                         time: Some(record.timestamp),
                         path,
+                        origins: &origins,
                     };
                     letter::build(&source, offset, death, notes.get(&offset), job, "")
                 });
@@ -224,7 +227,7 @@ impl Delivery {
             let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
             let remark = if *offset >= decoded.start.max(decoded.end) { &*remark } else { "" };
             let without_copy = || {
-                let job = Job { copy: empty, ..Job::default() };
+                let job = Job { copy: empty, origins: &origins, ..Job::default() };
                 (!is_gap).then(|| letter::build(queue, *offset, *death, notes.get(offset), job, remark))
             };
             Some(PendingRecord { due: timestamp, batch: found.remove(offset).unwrap_or_else(without_copy)? })

@@ -6,15 +6,17 @@
 //! Invariants:
 //! - A letter waits on a route that names its job's topic, and no target. So it never reaches another topic of the same name.
 //! - A source gets a partition only after it is listed. So a read that was permitted before cannot return its letters.
+//! - That also holds for the letters of a group that names such a topic.
 
 use std::{fmt::Write, sync::Arc};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use ottla_health::queues::Obstacle;
-use ottla_storage::Route;
+use ottla_lean::SortedMap;
+use ottla_storage::{PendingRecord, QueueChange, Route, RouteRow, StateStoreError};
 use thiserror::Error;
 
-use super::context::Delivery;
+use super::{context::Delivery, letter};
 use crate::{
     AddPartitionsError, AlterError, CreateError, Topic, TopicRequest, Topics, names,
     route_sources::JobTopic,
@@ -45,6 +47,10 @@ pub(super) enum PrepareError {
     Alter(#[from] AlterError),
     #[error(transparent)]
     AddPartitions(#[from] AddPartitionsError),
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+    #[error("a dead letter does not name the topic of its job")]
+    UnknownSource,
 }
 
 impl Delivery {
@@ -61,7 +67,7 @@ impl Delivery {
     }
 
     /// Without a topic, the name is the first free one, if there is any.
-    pub(crate) fn default_topic(&self, group: &str) -> LetterTopic {
+    pub fn default_topic(&self, group: &str) -> LetterTopic {
         let (topics, label) = (self.catalog.topics(), label_of(group));
         let names = possible_names(&self.env.settings().queues.dead_letter_prefix, group);
         // The view of an ordered topic would show the letters to others.
@@ -97,7 +103,7 @@ impl Delivery {
 
     /// Takes the next step towards a partition for the letters of a route: it creates the topic, lists the source, or adds the partition.
     pub(super) async fn prepare_default_topic(&self, route: &Route) -> Result<(), PrepareError> {
-        self.controller.catch_up().await.map_err(CreateError::from)?;
+        self.controller.catch_up().await?;
         let Some(jobs) = JobTopic::of(route) else { return Ok(()) };
         let (Err(Obstacle::Missing), Ok(sources)) =
             (self.default_partition(&route.source, &jobs), self.sources_of(&jobs))
@@ -122,17 +128,76 @@ impl Delivery {
             };
             return Ok(self.controller.create(request).await.map(drop)?);
         };
-        if let Some(partition) = partition_of(&topic, &sources) {
-            return Ok(self.controller.add_partitions(&name, partition as i32 + 1, false).await?);
+        self.admit(&topic, sources, Some(retention.or_longer(Retention::of(&topic)))).await
+    }
+
+    /// Keeps the letters of a group that names a topic with sources out of the partitions that are older than their own source. It
+    /// moves them to the route of the right partition, or takes the next step towards one. Returns `false` if all may be appended.
+    pub(super) async fn redirect_unprotected(
+        &self,
+        route: &Route,
+        topic: &Topic,
+        partition: i32,
+        letters: &[(i64, PendingRecord)],
+    ) -> Result<bool, PrepareError> {
+        if !route.has_dead_letters()
+            || JobTopic::of(route).is_some()
+            || topic.given.letter_sources().is_empty()
+        {
+            return Ok(false);
+        }
+        let (mut numbers, mut moved) = (Vec::new(), SortedMap::<_, Vec<_>>::new());
+        for (number, letter) in letters {
+            let sources = letter::sources(&letter.batch).ok_or(PrepareError::UnknownSource)?;
+            let Some(own) = partition_of(topic, &sources).filter(|it| *it < topic.partitions.len()) else {
+                self.controller.catch_up().await?;
+                let current = self.catalog.topics().with_id(topic.id).cloned();
+                if let Some(current) = current {
+                    self.admit(&current, sources, None).await?;
+                }
+                self.waiting.changed.notify_one();
+                return Ok(true);
+            };
+            if own as i32 > partition {
+                numbers.push(*number);
+                moved
+                    .entry(RouteRow { partition: own as i32, ..route.to_row() })
+                    .or_default()
+                    .push(letter.clone());
+            }
+        }
+        if numbers.is_empty() {
+            return Ok(false);
+        }
+        let mut changes = vec![QueueChange::Take(route.to_row(), numbers)];
+        changes.extend(moved.into_iter().map(|(row, letters)| QueueChange::Add(row, letters)));
+        self.env.storage.groups().change_queues(changes).await?;
+        self.waiting.changed.notify_one();
+        Ok(true)
+    }
+
+    /// Lists new sources, and sets the retention with them. If they are listed already, it adds their partition.
+    async fn admit(
+        &self,
+        topic: &Topic,
+        sources: Vec<String>,
+        retention: Option<Retention>,
+    ) -> Result<(), PrepareError> {
+        match partition_of(topic, &sources) {
+            Some(partition) if partition < topic.partitions.len() => return Ok(()),
+            Some(last) => {
+                return Ok(self.controller.add_partitions(&topic.name, last as i32 + 1, false).await?);
+            }
+            None => {}
         }
         // Somebody may be reading the partitions that clients have added, so no source gets them.
         let unused = (topic.given.letter_sources().len()..topic.partitions.len()).map(|it| format!("#{it}"));
         let added = SettingChange::Append(Vec::from_iter(unused.chain(sources)).join(","));
-        let limits = retention.or_longer(Retention::of(&topic)).settings();
+        let limits = retention.into_iter().flat_map(Retention::settings);
         let changes = limits.map(|(name, value)| (name, SettingChange::Set(value)));
-        let changes = changes.into_iter().chain([(LETTER_SOURCES, added)]);
+        let changes = changes.chain([(LETTER_SOURCES, added)]);
         let changes = SettingChanges::Some(changes.map(|(name, change)| (name.into(), change)).collect());
-        Ok(self.controller.alter_topic(&name, changes, false).await?)
+        Ok(self.controller.alter_topic(&topic.name, changes, false).await?)
     }
 
     /// All topics on which a reader of these jobs needs `Read`.
@@ -156,7 +221,9 @@ impl Delivery {
         if !is_free(&topics, name) {
             Obstacle::ReadOnly("other topics have all names that the broker could choose".into())
         } else if topics.letter_topics() >= most {
-            Obstacle::ReadOnly(format!("the broker creates at most {most} such topics ({LETTER_TOPICS_MAX})"))
+            Obstacle::ReadOnly(format!(
+                "the limit of {most} default dead-letter topics is reached, so delete those that you no longer need, or raise {LETTER_TOPICS_MAX}"
+            ))
         } else {
             Obstacle::Missing
         }

@@ -6,7 +6,10 @@ use ottla_storage::{Destination, QueueChange, Route, StateStoreError};
 use tokio::time::{Instant, sleep};
 
 use super::{context::Delivery, routes::Obstacle};
-use crate::route_sources::{JobTopic, Outgoing, is_retry};
+use crate::{
+    notices::quoted,
+    route_sources::{JobTopic, Outgoing, is_retry},
+};
 
 /// How long a deletion waits for the letters that are on their way to a topic that stays.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -35,9 +38,7 @@ impl Delivery {
                 } else if keeps_letters && origin.has_dead_letters() && self.can_arrive(&origin) {
                     is_awaiting = true;
                 } else {
-                    let source = format!("#{:x}", self.env.random.next_u64()).into();
-                    let cancelled = Route { source, destination: Destination::Cancelled };
-                    changes.push(QueueChange::Rename(summary.route.to_row(), cancelled.to_row()));
+                    changes.push(self.cancellation(&summary.route));
                 }
             }
             if changes.is_empty() && !is_awaiting {
@@ -53,6 +54,41 @@ impl Delivery {
                 sleep(POLL_INTERVAL).await;
             }
         }
+    }
+
+    /// Cancels the letters of a deleted group that wait for its default topic. They would have the broker create a topic for nobody,
+    /// or take space for ever. Letters that their topic can take go on.
+    pub(crate) async fn cancel_default_letters(&self, group: &str) -> Result<(), StateStoreError> {
+        let store = self.env.storage.groups();
+        let find = || async move {
+            let mut routes = store.routes().await?;
+            let has_topic = || self.letter_topic(group).is_some_and(|it| it.topic.is_some());
+            routes.retain(|it| *it.route.source == *group && JobTopic::of(&it.route).is_some());
+            routes.retain(|it| !(has_topic() && self.can_arrive(&it.route)));
+            Ok::<_, StateStoreError>(routes)
+        };
+        // Most groups have none, and need not wait for a round of appends.
+        if find().await?.is_empty() {
+            return Ok(());
+        }
+        let _turn = self.appending.acquire().await;
+        let routes = find().await?;
+        if !routes.is_empty() {
+            store.change_queues(routes.iter().map(|it| self.cancellation(&it.route)).collect()).await?;
+            self.waiting.changed.notify_one();
+            let letters: u64 = routes.iter().map(|it| it.records).sum();
+            tracing::info!(
+                letters,
+                "cancelled the waiting dead letters of the deleted group {}",
+                quoted(&group)
+            );
+        }
+        Ok(())
+    }
+
+    fn cancellation(&self, route: &Route) -> QueueChange {
+        let source = format!("#{:x}", self.env.random.next_u64()).into();
+        QueueChange::Rename(route.to_row(), Route { source, destination: Destination::Cancelled }.to_row())
     }
 
     fn belongs_to(&self, route: &Route, queue: &str) -> bool {

@@ -47,6 +47,8 @@ pub(super) struct Job<'a> {
     pub(super) time: Option<TimestampMs>,
     /// See [`path`].
     pub(super) path: Option<String>,
+    /// The other topics on which a reader of the job needs `Read`, with commas between them.
+    pub(super) origins: &'a str,
 }
 
 /// A letter in a partition, as HTTP and the command line show it.
@@ -93,7 +95,7 @@ pub(super) fn build(
     offset: i64,
     (cause, deliveries): (Cause, u16),
     note: Option<&FailureNote>,
-    Job { copy, time, path }: Job<'_>,
+    Job { copy, time, path, origins }: Job<'_>,
     remark: &str,
 ) -> Bytes {
     let message = match cause {
@@ -116,6 +118,7 @@ pub(super) fn build(
         ("error", error),
         ("output", output),
         ("path", path),
+        ("origins", (!origins.is_empty()).then(|| origins.into())),
         ("topic.id", is_empty.then(|| queue.key.partition.topic.to_string())),
         ("timestamp", time.filter(|_| is_empty).map(|it| it.0.to_string())),
     ];
@@ -146,6 +149,14 @@ pub(super) fn copied_topic(batch: &Bytes) -> Option<String> {
     let batch = RecordBatch::parse(batch.clone()).ok()?;
     let letter = batch.records().ok()?.next()?.ok()?;
     has_copy(&letter).then(|| shown(header(&letter, "topic").unwrap_or_default()))
+}
+
+/// All topics on which a reader of the job of the letter in this batch needs `Read`.
+pub(super) fn sources(batch: &Bytes) -> Option<Vec<String>> {
+    let batch = RecordBatch::parse(batch.clone()).ok()?;
+    let letter = batch.records().ok()?.next()?.ok()?;
+    let origins = header(&letter, "origins").into_iter().flat_map(|it| it.split(|byte| *byte == b','));
+    Some([header(&letter, "topic")?].into_iter().chain(origins).map(shown).collect())
 }
 
 /// A batch with the job of which a letter has a copy.

@@ -91,6 +91,9 @@ impl Delivery {
             return Ok(None);
         }
         records.truncate(permitted);
+        if self.redirect_unprotected(route, &due.topic, due.partition, &records).await? {
+            return Ok(None);
+        }
         let log_end = due.log().bounds().high_watermark;
         let Some(first_due) = records.first().map(|it| it.1.due).filter(|_| log_end.0 >= 0) else {
             return Ok(None);

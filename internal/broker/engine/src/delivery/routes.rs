@@ -30,6 +30,8 @@ pub struct Waiting {
     pub bytes: u64,
     pub first_due: TimestampMs,
     pub obstacle: Option<Obstacle>,
+    /// Whether it is the default topic of a group whose letters have copies. Naming another topic would turn them off.
+    pub(crate) has_default_copies: bool,
 }
 
 impl Delivery {
@@ -50,7 +52,10 @@ impl Delivery {
                 bytes: 0,
                 first_due,
                 obstacle: None,
+                has_default_copies: false,
             });
+            sum.has_default_copies |= JobTopic::of(&summary.route).is_some()
+                && self.env.live_settings.queue_settings(&summary.route.source).copies_records;
             // Each route has its own owner.
             if matches!(sum.obstacle, None | Some(Obstacle::Missing)) {
                 let is_prepared =

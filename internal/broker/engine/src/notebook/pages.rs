@@ -26,6 +26,8 @@ pub(crate) struct Pages {
     pub(crate) losses: Vec<Loss>,
     /// For each cause, the latest loss that did not fit into `losses`. While it is news, that list is incomplete.
     pub(crate) omitted_losses: Vec<Loss>,
+    /// The time of the latest loss that did not fit, whether it was news or not.
+    last_omitted_at: Option<i64>,
     /// For each log in which a group stands before the start: the start up to which the losses are counted.
     pub(crate) counted: BTreeMap<u64, i64>,
     /// By group and log. Of each topic, a broker stores only the partition with the oldest fault.
@@ -198,6 +200,15 @@ impl Pages {
         self.losses.is_empty() && self.counted.is_empty()
     }
 
+    /// Whether a group has recently lost records in a topic. `None` if the list has no such loss, but is incomplete.
+    pub(crate) fn has_lost(&self, group: &str, topic: TopicId, now: i64) -> Option<bool> {
+        let is_recent = |at: i64| now.saturating_sub(at) < WARNING_MS;
+        let is_own =
+            |it: &Loss| it.topic_id == topic.0 && it.group.as_deref() == Some(ottla_health::shortened(group));
+        let is_listed = self.losses.iter().any(|it| is_own(it) && is_recent(it.at));
+        (is_listed || !self.last_omitted_at.is_some_and(is_recent)).then_some(is_listed)
+    }
+
     pub(super) fn read(text: Option<&str>) -> serde_json::Result<Self> {
         text.map_or_else(|| Ok(Self::default()), serde_json::from_str)
     }
@@ -262,6 +273,7 @@ impl Pages {
             return;
         };
         let loss = self.losses.remove(least);
+        self.last_omitted_at = self.last_omitted_at.max(Some(loss.at));
         self.omitted_losses.retain(|it| it.cause != loss.cause || it.reported_at > loss.reported_at);
         if loss.is_news(now) && self.omitted_losses.iter().all(|it| it.cause != loss.cause) {
             self.omitted_losses.push(loss);
@@ -323,6 +335,11 @@ mod tests {
         let has = |group| pages.losses.iter().any(|it| it.group.as_deref() == Some(group));
         assert_eq!(["old", "payments", "new"].map(has), [false, true, true]);
         assert_eq!((pages.losses.len(), pages.omitted_losses.len()), (LOSSES_MAX, 1));
+        let has_lost = |group, days| pages.has_lost(group, TopicId([1; 16]), days * DAY_MS);
+        assert_eq!(
+            [has_lost("payments", 3), has_lost("other", 3), has_lost("other", 4)],
+            [Some(true), None, Some(false)]
+        );
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{Check, QueueAdminError, check_protection, sources, unavailable};
 use crate::{
     Broker, Requester, Topic, begin_deleting_topics,
-    groups::{GroupDescription, Groups, delete_group},
+    groups::{self, GroupDescription, GroupError, Groups},
     internal::MARK_PREFIX,
     lag::{self, Measured},
     settings::{OwnGroupSettings, SettingChanges},
@@ -122,11 +122,29 @@ pub async fn delete(
     }
     let reset = SettingChanges::All(Vec::new());
     broker.controller().alter_group(queue, reset, false).await.map_err(unavailable)?;
-    delete_group(groups, &requester, queue).await.map_err(unavailable)?;
+    groups::delete_group(groups, &requester, queue).await.map_err(unavailable)?;
     audit("deleted a group", queue);
     // Until now, the windows in the topics that stay could store letters.
     settle(broker, queue, keeps_letters).await?;
     Ok(parts)
+}
+
+/// Deletes only a group, of any kind, and the letters that wait for its default dead-letter topic.
+#[boxed]
+pub async fn delete_group(
+    broker: &Broker,
+    groups: &Groups,
+    requester: &Requester,
+    group: &str,
+) -> Result<(), GroupError> {
+    let outcome = groups::delete_group(groups, requester, group).await;
+    // A second request completes an interrupted one.
+    if matches!(outcome, Ok(()) | Err(GroupError::NotFound))
+        && let Err(error) = broker.delivery().cancel_default_letters(group).await
+    {
+        broker.env().failures.failed("cancelling the dead letters of a deleted group", &error);
+    }
+    outcome
 }
 
 /// The topic that the queue names for its dead letters, and the one that the broker has created for them.

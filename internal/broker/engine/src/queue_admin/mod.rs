@@ -9,7 +9,7 @@ use ottla_security::{Operation, ResourceKind};
 use thiserror::Error;
 
 pub use self::{
-    delete::{Part, delete, deletion_plan},
+    delete::{Part, delete, delete_group, deletion_plan},
     purge::{Purged, purge, purge_as},
 };
 use crate::{Broker, Topic, queues::Progress};

@@ -92,11 +92,7 @@ impl Reviewer<'_> {
         if verdict != Verdict::Healthy {
             pass.faults.insert(*key, *tracked);
         }
-        let has_lost = env.notebook.pages().losses.iter().any(|it| {
-            it.topic_id == topic.id.0
-                && it.group.as_deref() == Some(&*group.id)
-                && env.clock.wall().0 - it.at < WARNING_MS
-        });
+        let has_lost = env.notebook.pages().has_lost(&group.id, topic.id, env.clock.wall().0);
         Ok(Some(Judged {
             topic: topic.name.clone(),
             verdict,
@@ -107,8 +103,8 @@ impl Reviewer<'_> {
             records: observed.iter().map(|it| it.look.lag()).fold(0, i64::saturating_add),
             is_partial: !topic.partitions.iter().all(|log| env.ownership.leads(log)),
             waited_ms,
-            risk: risk.filter(|_| !has_lost),
-            excuse: self.excuse(&observed, habit, runs, now).filter(|_| !has_lost),
+            risk: risk.filter(|_| has_lost != Some(true)),
+            excuse: self.excuse(&observed, habit, runs, now).filter(|_| has_lost == Some(false)),
         }))
     }
 

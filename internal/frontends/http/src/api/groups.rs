@@ -6,8 +6,9 @@ use ottla_engine::{
         consumer::{EmbeddedProtocol, NamedPartitions},
         share,
     },
-    groups::{GroupDescription, GroupError, delete_group},
+    groups::{GroupDescription, GroupError},
     lag::{GroupLag, Position, Reading, TopicLag, Total, UNKNOWN_STATE, by_topic, positions},
+    queue_admin::delete_group,
     queues::{named_outcomes, sum_outcomes},
     rules::{Operation, ResourceKind},
 };
@@ -62,7 +63,7 @@ pub(crate) async fn delete(request: Request) -> Answer {
         let (services, id) = (&request.services, &request.names[0]);
         request.check(Operation::Delete, ResourceKind::Group, id)?;
         check_coordinates(&request, id)?;
-        delete_group(&services.groups, &request.requester(), id).await?;
+        delete_group(request.broker(), &services.groups, &request.requester(), id).await?;
         request.audit("deleted a group", id);
         services.renew_groups().await;
         done()

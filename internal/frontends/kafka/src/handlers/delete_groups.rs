@@ -2,7 +2,7 @@
 //! that is listed several times gets one result.
 
 use ottla_engine::{
-    groups::delete_group,
+    queue_admin::delete_group,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -27,13 +27,17 @@ async fn answer(context: Context, call: Call, request: DeleteGroupsRequest) -> R
     for group_id in each_once(request.groups_names) {
         let (error_code, error_message) =
             match context.check(Operation::Delete, ResourceKind::Group, &group_id) {
-                Ok(()) => match delete_group(&context.groups, &context.requester(), &group_id).await {
-                    Ok(()) => {
-                        context.audit_change("deleted a group", &group_id);
-                        (ErrorCode::NONE, None)
+                Ok(()) => {
+                    match delete_group(context.broker(), &context.groups, &context.requester(), &group_id)
+                        .await
+                    {
+                        Ok(()) => {
+                            context.audit_change("deleted a group", &group_id);
+                            (ErrorCode::NONE, None)
+                        }
+                        Err(error) => (code(context.broker(), "deleting a group", &error), reason(&error)),
                     }
-                    Err(error) => (code(context.broker(), "deleting a group", &error), reason(&error)),
-                },
+                }
                 Err(denied) => (denied, reason(&DENIED)),
             };
         results.push(DeletableGroupResult {

@@ -171,6 +171,8 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
         "has_http_workers": has_http_workers,
         "is_paused_by_operator": settings.is_paused,
         "dead_letter_topic": context.broker().delivery().letter_topic(group).map(|it| it.name),
+        "named_letter_topic": settings.dead_letters,
+        "default_letter_topic": context.broker().delivery().default_topic(group).topic.map(|it| it.name.clone()),
     }))
 }
 

@@ -1,11 +1,17 @@
 //! The dead letters of share groups that name no topic for them.
 
 use ottla_engine::settings::{Brokers, SettingChange, SettingChanges};
-use ottla_protocol::{ErrorCode, messages::delete_topics::DeleteTopicsRequest};
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        delete_groups::DeleteGroupsRequest, delete_topics::DeleteTopicsRequest,
+        share_group_heartbeat::ShareGroupHeartbeatRequest,
+    },
+};
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually, scratch_dir};
 
 use crate::{
-    share_groups::{Member, REJECT, RELEASE, configure, records},
+    share_groups::{Member, REJECT, RELEASE, configure, heartbeat, records},
     support::{Topic, batch, create, create_with, produce},
 };
 
@@ -149,7 +155,7 @@ fn at_the_bound_letters_wait_and_outlast_a_restart_and_their_source() {
     await_letter(&broker, "first", 0);
     let blocked = |group| {
         format!(
-            "dlq.{group}: the broker creates at most 1 such topics (queue.max.dead.letter.topics); records that wait: 1"
+            "dlq.{group}: the limit of 1 default dead-letter topics is reached, so delete those that you no longer need, or raise queue.max.dead.letter.topics; records that wait: 1"
         )
     };
     reject(broker.client(), "q", &topic, "b");
@@ -169,6 +175,30 @@ fn at_the_bound_letters_wait_and_outlast_a_restart_and_their_source() {
     set_bound(&broker, "2");
     assert_eq!(values(&broker, "dlq.r", 1), ["c"]);
     assert_eq!(retention(&broker, "dlq.r"), ["-1", "-1"]);
+}
+
+#[test]
+fn the_waiting_letters_of_a_deleted_group_take_no_free_topic() {
+    let broker = TestBroker::start(&["queue.max.dead.letter.topics=1"]);
+    let mut client = broker.client();
+    let topic = create(&mut client, "t", 1);
+    reject(broker.client(), "first", &topic, "a");
+    await_letter(&broker, "first", 0);
+    reject(broker.client(), "gone", &topic, "b");
+    reject(broker.client(), "q", &topic, "c");
+    assert!(eventually(|| broker.measured("dead-letters-blocked").len() == 2));
+    for group in ["first", "gone"] {
+        client.call(1, &ShareGroupHeartbeatRequest { group_id: group.into(), ..heartbeat("t", &topic, -1) });
+        let answer =
+            client.call(2, &DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() });
+        assert_eq!(answer.results[0].error_code, ErrorCode::NONE);
+    }
+    let [blocked] = &broker.measured("dead-letters-blocked")[..] else { panic!("one case") };
+    assert!(blocked.starts_with("dlq.q: "), "{blocked}");
+    assert_eq!(values(&broker, "dlq.first", 1), ["a"]);
+    client.call(4, &DeleteTopicsRequest { topic_names: vec!["dlq.first".into()], ..Default::default() });
+    assert_eq!(values(&broker, "dlq.q", 1), ["c"]);
+    assert!(broker.broker().topics().named("dlq.gone").is_none());
 }
 
 #[test]

@@ -43,6 +43,7 @@ mod leave_group;
 mod list_groups;
 mod list_offsets;
 mod live_settings;
+mod many_losses;
 mod many_topics;
 mod members;
 mod memory;

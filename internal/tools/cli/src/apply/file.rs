@@ -18,7 +18,7 @@ use crate::{
     lookup::ORDER_VIEW,
     password::{self, PasswordError},
     position::Position,
-    queue::create::{LETTERS_TOPIC, OFFSET_RESET, is_of_group, start_of},
+    queue::create::{LETTERS_TOPIC, Letters, OFFSET_RESET, is_of_group, start_of},
     quota,
     terminal::{self, note},
     text::{self, Fallback},
@@ -46,7 +46,7 @@ const ACL_KEYS: &[&str] = &[
 /// The contents of a file.
 #[derive(Default)]
 pub struct Setup {
-    /// Includes the topics that only a queue names.
+    /// Includes the topics that only a queue names. Dead-letter topics are [added later](Self::add_letters).
     pub topics: SortedMap<String, Topic>,
     pub queues: SortedMap<String, Queue>,
     pub users: Vec<User>,
@@ -120,10 +120,27 @@ pub fn canonical(entity: &QuotaEntity) -> QuotaEntity {
 }
 
 impl Setup {
+    /// Gives a queue its dead-letter topic, which depends on the cluster.
+    pub fn add_letters(&mut self, queue: &str, Letters { topic, lifted }: Letters) {
+        let Some(queue) = self.queues.get_mut(queue) else { return };
+        queue.settings.send_letters_to(&topic);
+        let implied = || Topic { lines: queue.lines.clone(), ..Topic::default() };
+        let wanted = &mut self.topics.entry(topic).or_insert_with(implied).settings;
+        wanted.hold_dead_letters();
+        for (name, value) in lifted {
+            wanted.given.entry(name).or_insert(value);
+        }
+    }
+
     /// Finds conflicts between topics. The brokers cannot find them, because they check each new topic alone.
     fn check_topics(&self, document: &mut Document<'_>) {
+        let mut implied = SortedMap::new();
+        for Queue { lines, settings, .. } in self.queues.values() {
+            let letters = settings.of_new().remove(LETTERS_TOPIC).filter(|it| !self.topics.contains_key(it));
+            implied.extend(letters.map(|it| (it, Topic { lines: lines.clone(), ..Topic::default() })));
+        }
         let (mut names, mut views) = (SortedMap::new(), SortedMap::new());
-        for (name, topic) in &self.topics {
+        for (name, topic) in self.topics.iter().chain(&implied) {
             let mut refuse = |topic: &Topic, message: String| {
                 document.refuse(topic.lines.section, Failure::usage(message))
             };
@@ -190,10 +207,9 @@ impl Setup {
             let message = "a queue needs a topic for its jobs, and another for its dead letters";
             return document.refuse(section.line, Failure::usage(message));
         }
-        for topic in topics.iter().chain([&letters]) {
+        for topic in &topics {
             let implied = || Topic { lines: lines.clone(), ..Topic::default() };
-            let wanted = &mut self.topics.entry(topic.clone()).or_insert_with(implied).settings;
-            if *topic == letters { wanted.hold_dead_letters() } else { wanted.hold_jobs() }
+            self.topics.entry(topic.clone()).or_insert_with(implied).settings.hold_jobs();
         }
         self.queues.insert(name.clone(), Queue { lines, topics, start, settings });
     }

@@ -85,7 +85,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
             .hint("If you want that, write `acls = []` at the top of the file."));
     }
     let admin = &context.admin().await?;
-    let steps = Planner { admin, context, sources, remove_acls, set_passwords, is_dry }.plan(&setup).await?;
+    let steps = Planner { admin, context, sources, remove_acls, set_passwords, is_dry }.plan(setup).await?;
     validate(&steps, sources, is_dry, admin, context).await?;
     stop_if_failed()?;
 

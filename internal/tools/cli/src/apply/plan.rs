@@ -25,7 +25,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup::{self, ORDER_VIEW},
-    queue::create::{WORK_QUEUE, warn_of_compaction},
+    queue::create::{LETTERS_TOPIC, WORK_QUEUE, choose_letters, warn_of_compaction},
     terminal::note,
     user::MECHANISMS,
 };
@@ -45,7 +45,8 @@ pub struct Planner<'a> {
 
 impl Planner<'_> {
     /// The steps in their order.
-    pub async fn plan(&self, setup: &Setup) -> Result<Vec<Step>> {
+    pub async fn plan(&self, mut setup: Setup) -> Result<Vec<Step>> {
+        self.add_letters(&mut setup).await?;
         let mut steps = self.topics(&setup.topics).await?;
         for (name, queue) in &setup.queues {
             steps.extend(self.report(queue.lines.section, self.queue(name, queue).await)?);
@@ -63,12 +64,31 @@ impl Planner<'_> {
         Ok(steps)
     }
 
+    /// Chooses the dead-letter topics, and removes the queues for which that fails.
+    async fn add_letters(&self, setup: &mut Setup) -> Result {
+        for name in Vec::from_iter(setup.queues.keys().cloned()) {
+            let queue = &setup.queues[&name];
+            let given = queue.settings.given.get(LETTERS_TOPIC).map(String::as_str);
+            let letters = choose_letters(self.admin, &name, given).await.and_then(|it| {
+                match queue.topics.contains(&it.topic) {
+                    true => Err(Failure::usage("a queue needs a separate topic for its dead letters")),
+                    false => Ok(Some(it)),
+                }
+            });
+            match self.report(queue.lines.section, letters)? {
+                Some(letters) => setup.add_letters(&name, letters),
+                None => drop(setup.queues.remove(&name)),
+            }
+        }
+        Ok(())
+    }
+
     /// Fails only if the cluster does not answer, because each further question would wait as long.
-    fn report(&self, line: usize, steps: Result<Vec<Step>>) -> Result<Vec<Step>> {
-        match steps {
+    fn report<T: Default>(&self, line: usize, outcome: Result<T>) -> Result<T> {
+        match outcome {
             Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
-            steps => {
-                Ok(self.context.check(steps.map_err(|it| self.sources.at(line, it))).unwrap_or_default())
+            outcome => {
+                Ok(self.context.check(outcome.map_err(|it| self.sources.at(line, it))).unwrap_or_default())
             }
         }
     }

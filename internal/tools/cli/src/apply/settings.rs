@@ -37,6 +37,11 @@ impl Wanted {
         Self { required, resets_others: true, ..Self::default() }
     }
 
+    /// Replaces the default name of a queue's dead-letter topic.
+    pub fn send_letters_to(&mut self, topic: &str) {
+        self.required.insert(LETTERS_TOPIC.into(), topic.into());
+    }
+
     pub fn hold_jobs(&mut self) {
         self.required.extend(owned(&[WAITS]));
         self.initial.extend(owned(&[NO_COMPACTION]));

@@ -9,7 +9,7 @@ use ottla_client::{
     admin::{ConfigEntry, ConfigResource, ConfigSource, NewTopic},
 };
 
-use super::describe;
+use super::describe::Description;
 use crate::{
     config,
     context::{Context, Pair, setting},
@@ -56,6 +56,13 @@ pub struct Flags {
     set: Vec<Pair>,
 }
 
+/// The dead-letter topic of a queue.
+pub struct Letters {
+    pub topic: String,
+    /// The settings that must replace those of the topic. One that the broker has created has the retention of its source.
+    pub lifted: Vec<Pair>,
+}
+
 struct Setup<'a> {
     admin: &'a Admin,
     has_changed: bool,
@@ -76,15 +83,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         return Err(Failure::other("this command needs brokers of Ottla that are newer than 0.3"));
     }
     let chosen = |name| given_value(&of_group, name).or_else(|| own_value(&present, name));
-    let adopted = match chosen(LETTERS_TOPIC) {
-        None if !is_new => setup.letter_topic_of_broker(queue).await?,
-        _ => None,
-    };
-    // That topic has the retention of its source.
-    let lifted = KEEPS_ALL.iter().filter(|_| adopted.is_some());
-    let lifted = Vec::from_iter(lifted.map(|&(name, value)| (name.to_owned(), value.to_owned())));
-    let letters =
-        chosen(LETTERS_TOPIC).map(String::from).or(adopted).unwrap_or_else(|| default_letters(queue));
+    let Letters { topic: letters, lifted } = choose_letters(admin, queue, chosen(LETTERS_TOPIC)).await?;
     if letters.is_empty() || topics.contains(&letters) {
         return Err(Failure::usage("a queue needs a separate topic for its dead letters")
             .hint(format!("Name one with --set {LETTERS_TOPIC}=dlq.NAME.")));
@@ -135,6 +134,21 @@ pub fn default_letters(queue: &str) -> String {
     format!("dlq.{queue}")
 }
 
+/// Unless the user has `chosen` another topic, a queue takes over the one that the broker has created for its group.
+pub async fn choose_letters(admin: &Admin, queue: &str, chosen: Option<&str>) -> Result<Letters> {
+    let mut brokers = operator::brokers(admin).await?;
+    let (named, of_broker) = match operator::describe_queue::<Description>(admin, &mut brokers, queue).await?
+    {
+        Some(it) => (it.named_letter_topic, it.default_letter_topic),
+        None => (None, None),
+    };
+    let in_use = of_broker.as_deref().filter(|_| named.is_none() || named == of_broker);
+    let topic = chosen.or(in_use).map_or_else(|| default_letters(queue), String::from);
+    let takes_over = of_broker.as_ref() == Some(&topic) && named != of_broker;
+    let lifted = KEEPS_ALL.iter().filter(|_| takes_over).map(|&(name, value)| (name.into(), value.into()));
+    Ok(Letters { topic, lifted: lifted.collect() })
+}
+
 /// Warns that a topic of a queue is compacted.
 pub fn warn_of_compaction(topic: &str) {
     terminal::note(&format!(
@@ -148,20 +162,6 @@ pub async fn begin(admin: &Admin, queue: &str, topic: &str, start: Position) -> 
 }
 
 impl Setup<'_> {
-    /// The topic that the broker has created for the dead letters of a group that names none.
-    async fn letter_topic_of_broker(&self, queue: &str) -> Result<Option<String>> {
-        let mut brokers = operator::brokers(self.admin).await?;
-        let Some(name) = describe::ask(self.admin, &mut brokers, queue).await?.dead_letter_topic else {
-            return Ok(None);
-        };
-        let resources = [ConfigResource::topic(&name)];
-        match self.admin.describe_named_configs(resources, &[lookup::LETTER_GROUP]).await?.remove(0).1 {
-            Ok(found) => Ok(own_value(&found.entries, lookup::LETTER_GROUP).map(|_| name)),
-            Err(error) if error.kind() == ErrorKind::UnknownTopic => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
     /// Creates a topic if it is missing. A user who finds the topic needs no permission to create it.
     async fn add_topic(
         &mut self,

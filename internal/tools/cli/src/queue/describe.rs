@@ -52,7 +52,11 @@ pub struct Description {
     #[serde(default)]
     pub is_paused_by_operator: bool,
     pub has_http_workers: bool,
-    pub dead_letter_topic: Option<String>,
+    dead_letter_topic: Option<String>,
+    /// The dead-letter topic that the group's settings name.
+    pub named_letter_topic: Option<String>,
+    /// The dead-letter topic that the broker has created for the group.
+    pub default_letter_topic: Option<String>,
 }
 
 pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {

@@ -8,14 +8,18 @@ use ottla_engine::rules::{
 };
 use ottla_protocol::{
     ErrorCode,
-    messages::fetch::{FetchPartition, FetchRequest, FetchTopic},
+    messages::{
+        delete_topics::DeleteTopicsRequest,
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
+    },
 };
+use ottla_testing_internal::eventually;
 
 use super::{UserSessions, client};
 use crate::{
     default_letters::{await_letter, reject},
-    share_groups::{Member, REJECT},
-    support::{Topic, create, create_with},
+    share_groups::{Member, REJECT, configure, records},
+    support::{Topic, batch, create, create_with, produce},
 };
 
 const TOPIC: ResourceKind = ResourceKind::Topic;
@@ -37,6 +41,12 @@ impl UserSessions {
         reject(client(&self.broker, "admin"), "q", &topic, "secret");
         await_letter(&self.broker, "q", partition);
         topic
+    }
+
+    /// Lets the group `q` name its dead-letter topic.
+    fn send_letters_to(&mut self, topic: &str) {
+        let copies = ("errors.deadletterqueue.copy.record.enable", "true");
+        configure(&mut self.admin, &[("errors.deadletterqueue.topic.name", topic), copies]);
     }
 
     fn existing(&self, name: &'static str) -> Topic {
@@ -107,4 +117,43 @@ fn the_letters_of_letters_and_of_a_view_keep_the_protection_of_their_origin() {
         sessions.add(&[(Read, TOPIC, "a")], Permission::Deny);
         assert!(!sessions.may_fetch(&topic));
     }
+}
+
+#[test]
+fn a_group_that_names_a_default_topic_still_adds_its_sources() {
+    for (first, letters) in [("q", "dlq.q"), ("other", "dlq.other")] {
+        let mut sessions = UserSessions::new();
+        reject(client(&sessions.broker, "admin"), first, &create(&mut sessions.admin, "a", 1), "open");
+        await_letter(&sessions.broker, first, 0);
+        sessions.send_letters_to(letters);
+        sessions.fail_in("b", 1);
+        let topic = sessions.broker.broker().topics().named(letters).unwrap().clone();
+        assert_eq!(topic.given.letter_sources(), ["a", "b"]);
+        assert_eq!(Vec::from_iter(topic.partitions.iter().map(|it| it.bounds().high_watermark.0)), [1, 1]);
+        assert!(records(&mut sessions.admin, letters, 1)[0].starts_with("open a "));
+        for (sources, may) in [(&["a"][..], false), (&["a", "b"], true)] {
+            sessions.grant(&Vec::from_iter(sources.iter().chain([&letters]).map(|it| (Read, TOPIC, *it))));
+            assert_eq!(sessions.may_fetch(letters), may, "{sources:?}");
+        }
+    }
+}
+
+#[test]
+fn waiting_letters_of_a_deleted_view_add_their_origin_to_a_named_topic() {
+    let mut sessions = UserSessions::new();
+    sessions.fail_in("a", 0);
+    sessions.send_letters_to("dlq.missing");
+    let ordered = create_with(&mut sessions.admin, "b", 1, &[("order.view", "view")]);
+    produce(&mut sessions.admin, 9, &ordered, 0, &batch(&["secret"]));
+    let mut member =
+        Member::join_group(client(&sessions.broker, "admin"), "q", "m", &sessions.existing("view"));
+    assert_eq!(member.take(1), [(0, 0, 1)]);
+    member.answer(&[(0..=0, REJECT)]);
+    assert!(eventually(|| !sessions.broker.measured("dead-letters-blocked").is_empty()));
+    sessions.admin.call(4, &DeleteTopicsRequest { topic_names: vec!["b".into()], ..Default::default() });
+    sessions.send_letters_to("dlq.q");
+    await_letter(&sessions.broker, "q", 2);
+    let topics = sessions.broker.broker().topics();
+    assert!(topics.named("view").is_none());
+    assert_eq!(topics.named("dlq.q").unwrap().given.letter_sources(), ["a", "view", "b"]);
 }

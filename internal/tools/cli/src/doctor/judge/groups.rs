@@ -42,9 +42,10 @@ const OFFSETS_DELETED: Fault = Fault {
     code: "offsets-deleted",
     severity: Status::Warning,
     what: "Records were deleted before a group read them.",
-    why: "They are lost to the group. With auto.offset.reset=latest, it also skips all records that \
-          remain.",
-    fix: "Raise the topic's retention or the disk's size. Stop the members, and continue at the oldest record:",
+    why: "They are lost to the group. Since release 0.7, Ottla lets it continue at the oldest record. With other \
+          brokers, auto.offset.reset=latest skips the remaining records too.",
+    fix: "Raise the topic's retention or the disk's size. If the group does not continue at the oldest record, stop \
+          its members, and move it there:",
 };
 const OFFSETS_PAST_END: Fault = Fault {
     code: "offsets-past-end",
