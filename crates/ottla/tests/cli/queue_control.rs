@@ -290,8 +290,10 @@ fn doctors_fix_at_the_limit_of_default_topics_keeps_the_copies() {
     let broker = TestBroker::start(&["queue.max.dead.letter.topics=0"]);
     let shell = Shell::new(broker.address());
     let fail = |job| format!("echo {job} | ottla produce q -q; {WORK} --reject-on 1 -- false >out");
-    shell
-        .check("ottla topic create q -p 1 >out; ottla group reset-offsets q --share -t q --to 0 -y >out", "");
+    shell.check(
+        "ottla topic create q -p 1 >out; ottla group reset-offsets q --share -t q --to 0 -y >out 2>log",
+        "",
+    );
     shell.check(&fail("a"), "");
     assert!(eventually(|| !broker.measured("dead-letters-blocked").is_empty()));
     let finding = shell.run("ottla doctor -o plain | grep dead-letters-blocked | cut -f6");
