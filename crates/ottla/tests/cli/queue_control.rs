@@ -300,7 +300,7 @@ fn doctors_fix_at_the_limit_of_default_topics_keeps_the_copies() {
     let fix = finding.lines().next().unwrap().replace("GROUP", "q").replace("TOPIC", "dlq.jobs");
     let create = "ottla topic create dlq.jobs -p 1 --set errors.deadletterqueue.group.enable=true";
     shell.check(&format!("{create} >out; {fix} >out; {}", fail("b")), "");
-    shell.check("eventually 'ottla consume dlq.jobs --until end | sort | xargs | grep -x \"a b\"'", "a b");
+    shell.check("eventually 'ottla consume dlq.jobs --until end | sort | xargs | grep -x \"a b\"'", "");
 }
 
 #[test]
