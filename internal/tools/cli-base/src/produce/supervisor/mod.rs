@@ -54,11 +54,15 @@ fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::Result<
         outlets.push(to_printer);
     }
     let relay = Relay::start(output, outlets)?;
-    let child =
-        Command::new(&words[0]).args(&words[1..]).stdout(writer.try_clone()?).stderr(writer).spawn()?;
-    let mut program = Some(Pid::from_child(&child));
+    let copy = writer.try_clone()?;
+    // The logger comes first. A program that suspends its job could stop it in the middle of its start, and that start would never end.
     let started = start_logger(own, &lines, flags);
     let (mut logger, mut lines, mut code) = (started.as_ref().ok().copied(), Some(lines), 0);
+    let child = Command::new(&words[0]).args(&words[1..]).stdout(copy).stderr(writer).spawn();
+    if let (Err(_), Some(logger)) = (&child, logger) {
+        let _ = kill_process(logger, Signal::KILL);
+    }
+    let mut program = Some(Pid::from_child(&child?));
     let mut fall_back = |why: String| {
         warning::note(format!(
             "ottla: warning: the lines go only to the standard output, because the logging has failed: {why}"
