@@ -12,7 +12,7 @@ x-broker: &broker
     # The health check and the commands in a container find its broker through variables. They cannot see the flags of `serve`.
     OTTLA_SET_LISTENERS: HOST://:9092,SERVICES://:19092
     OTTLA_SET_LISTENER_SECURITY_PROTOCOL_MAP: HOST:PLAINTEXT,SERVICES:PLAINTEXT
-    OTTLA_SET_CLUSTER_DATABASE: postgres://ottla:example@postgres/ottla
+    OTTLA_SET_CLUSTER_DATABASE: postgres://ottla:example@postgres/ottla?sslmode=disable
     OTTLA_SET_CLUSTER_BUCKET: s3://ottla/example
     OTTLA_SET_DEFAULT_REPLICATION_FACTOR: "3"
     OTTLA_SET_METRICS_SECURITY: ${METRICS_SECURITY:-tls}

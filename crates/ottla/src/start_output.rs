@@ -239,7 +239,7 @@ fn mqtt_warnings(addresses: &[MqttAddress], broker: &Broker) -> impl Iterator<It
         ),
         (
             addresses.iter().any(|it| it.requires_password) && broker.security().users().is_empty(),
-            "MQTT clients need a password, but no user has one. Set admin.password",
+            "MQTT clients need a password, but no user has one. Set admin.password, or use ottla user add",
         ),
     ];
     all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))

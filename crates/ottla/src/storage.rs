@@ -217,9 +217,7 @@ fn restore_bucket(url: &str, data: &Path, at: Option<TimestampMs>) -> Result<Exi
     );
     say!("      To test a backup, run `ottla storage drill` instead");
     if restored.is_retention_paused {
-        say!(
-            "note: users and passwords are those of that restore point, and retention is paused. To resume it, run"
-        );
+        say!("note: retention is paused. To resume it, run");
         say!("      ottla config unset --all-brokers log.retention.paused");
     } else {
         say!(

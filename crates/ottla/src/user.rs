@@ -12,7 +12,7 @@ use ottla_cli::{
     password::{self, PasswordError},
     user::{Command, Outcome, warn_of_prefix},
 };
-use ottla_engine::{SECURITY_TEXT_MAX, USERS_MAX, rules::Mechanism, user_row};
+use ottla_engine::{SECURITY_TEXT_MAX, USERS_MAX, note_offline_removal, rules::Mechanism, user_row};
 use ottla_lean::SortedMap;
 use ottla_server::credentials;
 use ottla_storage::{SecurityChange, SecurityStore, StateStoreError, SystemRandom, UserRow};
@@ -130,6 +130,7 @@ async fn remove(name: &str, data: &Path) -> Result<Outcome, UserError> {
     if changes.is_empty() {
         return Err(UserError::Unknown(name.into()));
     }
+    note_offline_removal(state.stores(), name).await?;
     state.security().change_security(changes).await?;
     Ok(Outcome::Removed(name.into()))
 }

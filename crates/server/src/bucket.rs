@@ -87,11 +87,13 @@ pub(crate) fn open(
     let open =
         |restore| ottla_storage_bucket::open(environment, &config.data, options, bucket, &copy, restore);
     Ok(if settings.restores {
+        let super_users = config.settings.super_users.iter().filter_map(|it| it.strip_prefix("User:"));
         let restore = RestoreOptions {
             target: settings.restore_at.map_or(Target::Newest, Target::At),
             progress: Progress::default(),
             approve: Some(Arc::new(secured_data::approval(config, authenticates))),
             warn: None,
+            super_users: super_users.map(String::from).collect(),
         };
         log_during(&restore.progress.clone(), || open(Some(restore)))?
     } else {

@@ -89,8 +89,8 @@ pub enum Error {
     /// The declared topics cannot be created.
     #[error("{0}")]
     Declared(#[from] NotCreated),
-    /// The first user cannot be stored.
-    #[error("cannot create the user admin: {0}")]
+    /// The first user, or the removal of a user, cannot be stored.
+    #[error("cannot store the users: {0}")]
     Admin(#[from] SecurityError),
     /// The groups cannot be loaded.
     #[error("{0}")]

@@ -81,6 +81,12 @@ pub fn own_settings(config: &Config, listener: &Listener) -> Result<BrokerSettin
     Ok(settings)
 }
 
+/// Whether a certificate can name a user on any listener.
+fn takes_certificates(config: &Config) -> bool {
+    let mut all = config.listeners.iter().chain(&config.mqtt.listeners).filter(|it| it.protocol.tls);
+    all.any(|it| own_settings(config, it).is_ok_and(|settings| settings.client_certificates != "none"))
+}
+
 /// The TLS of a listener, if it has any. `settings` are its own.
 pub fn tls(
     config: &Config,
@@ -90,11 +96,6 @@ pub fn tls(
 ) -> Result<Option<Arc<Tls>>, ConfigError> {
     let tls = listener.protocol.tls.then(|| start_tls(&listener.name, settings, conditions));
     tls.transpose().map_err(|Fault { setting, why }| config.fault(&listener.name, setting, why))
-}
-
-/// Whether the clients of a listener must authenticate. `settings` are its own.
-pub fn authenticates(Listener { protocol, .. }: &Listener, settings: &BrokerSettings) -> bool {
-    protocol.sasl || (protocol.tls && settings.client_certificates == "required")
 }
 
 /// Whether a listener with SASL also requires a certificate. Only [its own setting](own_settings) counts.
@@ -131,9 +132,9 @@ fn secure(
     }
     let tokens = mechanisms
         .contains(&SaslMechanism::OAuthBearer)
-        .then(|| tokens::checker(name, &settings, clock.clone(), conditions));
+        .then(|| tokens::checker(name, &settings, takes_certificates(config), clock.clone(), conditions));
     Ok(Secured {
-        authenticates: authenticates(listener, &settings),
+        authenticates: listener.authenticates(&settings),
         security: Arc::new(ListenerSecurity {
             name: name.clone(),
             mechanisms,

@@ -35,7 +35,7 @@ pub(crate) fn bind(config: &Config, conditions: &Conditions) -> Result<Vec<(List
         let settings = listener_security::own_settings(config, wanted)?;
         let tls = listener_security::tls(config, wanted, &settings, conditions)?;
         let (has_tls, requires_password) = (tls.is_some(), wanted.protocol.sasl);
-        let authenticates = listener_security::authenticates(wanted, &settings);
+        let authenticates = wanted.authenticates(&settings);
         let address = socket.local_addr().map_err(Error::System)?;
         let shown = MqttAddress { address, has_tls, requires_password, authenticates };
         let failure_delay = settings.failed_authentication_delay;

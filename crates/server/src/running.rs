@@ -282,9 +282,8 @@ async fn start_engine(
     if secured_data::is_open(&config.settings, authenticates) {
         broker.security().note_open(mark);
     }
-    if let Some(password) = config.settings.given(ADMIN_PASSWORD) {
-        admin::create(&broker, &password.to_string()).await?;
-    }
+    let password = config.settings.given(ADMIN_PASSWORD).map(ToString::to_string);
+    admin::prepare_users(&broker, password.as_deref()).await?;
     // The declarations are not needed any more.
     declared_topics::create(&broker, &mem::take(&mut config.topics), command_flags).await?;
     Ok(broker)

@@ -2,8 +2,10 @@
 
 use std::{net::SocketAddr, path};
 
-use ottla_engine::{Broker, StartError, rules::ANONYMOUS, settings::BrokerSettings, shell::quoted};
-use ottla_storage::{AccessMark, IfMarked, SecurityStore, StateStoreError, conditions::Case};
+use ottla_engine::{
+    ADMIN, ADMIN_PASSWORD, Broker, StartError, rules::ANONYMOUS, settings::BrokerSettings, shell::quoted,
+};
+use ottla_storage::{AccessMark, AclRow, IfMarked, SecurityStore, StateStoreError, conditions::Case};
 use ottla_text::home;
 
 use crate::{
@@ -40,15 +42,19 @@ pub(crate) async fn admit(
     store: &dyn SecurityStore,
     authenticates: bool,
 ) -> Result<Option<AccessMark>, Error> {
-    let stored = store.access_mark().await.map_err(StartError::from)?;
-    approval(config, authenticates)(stored.as_ref()).map_err(Error::SecuredData)?;
-    let choice = choice(config);
-    let wanted = match &stored {
-        // Releases up to 0.3.0 allowed open starts on their secured data, and scripts may rely on that.
-        None if authenticates && choice != "protect" && has_rules(store).await? => return Ok(None),
+    let (mut stored, mut implied) = (store.access_mark().await.map_err(StartError::from)?, None);
+    if stored.is_none() && !authenticates && has_unchecked_rules(&config.settings, store).await? {
+        // Another broker of an open cluster may just have stored its mark and the first user.
+        stored = store.access_mark().await.map_err(StartError::from)?;
+        implied = Some(AccessMark::Secured { config: String::new() });
+    }
+    let mark = stored.clone().or(implied);
+    approval(config, authenticates)(mark.as_ref()).map_err(Error::SecuredData)?;
+    let wanted = match mark {
         _ if authenticates => AccessMark::Secured { config: config_file(config).unwrap_or_default() },
-        _ if choice == "forget" => AccessMark::Open,
-        _ => return Ok(stored),
+        _ if choice(config) == "forget" => AccessMark::Open,
+        Some(mark) => mark,
+        None => return Ok(None),
     };
     if stored.as_ref() != Some(&wanted) {
         match store.mark_access(wanted.clone(), IfMarked::Replace).await {
@@ -79,10 +85,20 @@ fn choice(config: &Config) -> String {
     config.settings.given(SETTING).map(ToString::to_string).unwrap_or_default()
 }
 
-/// Whether the data has users or permissions.
-async fn has_rules(store: &dyn SecurityStore) -> Result<bool, StartError> {
+/// Whether a start without authentication would ignore users or Allows. Then data without a mark counts as secured, because
+/// neither releases up to 0.3.0 nor imports up to 0.6.0 stored one.
+async fn has_unchecked_rules(
+    settings: &BrokerSettings,
+    store: &dyn SecurityStore,
+) -> Result<bool, StartError> {
+    if settings.checks_permissions {
+        return Ok(false);
+    }
     let rows = store.load_security().await?;
-    Ok(!rows.users.is_empty() || !rows.acls.is_empty())
+    // An open broker can have `admin` for its console, and Denies from a repair.
+    let has_console_user = settings.given(ADMIN_PASSWORD).is_some();
+    Ok(rows.users.iter().any(|user| user.name != ADMIN || !has_console_user)
+        || rows.acls.iter().any(AclRow::allows))
 }
 
 /// The absolute path of the file with the settings for security, if they come from a file.
@@ -98,7 +114,7 @@ fn config_file(config: &Config) -> Option<String> {
 /// The data may be restored, while its original still runs with that file.
 fn advice(present: Option<&str>, earlier: &str) -> String {
     let start = if earlier.is_empty() || earlier.contains(char::is_control) || present == Some(earlier) {
-        "give it its secured listener again, such as --listen SASL_SSL://HOST:PORT".into()
+        "give it a secured listener, such as --listen SASL_SSL://HOST:PORT".into()
     } else {
         format!("start it with its configuration: `ottla serve --config {}`", quoted(earlier))
     };

@@ -85,7 +85,6 @@ fn accepts(token: &str, keys: &Keys) -> bool {
         audiences: vec!["kafka".into()],
         issuer: Some("issuer".into()),
         user_claim: "sub".into(),
-        scope_claim: "scope".into(),
         ..Rules::default()
     };
     check(token, keys, &rules, 1_000_000).is_ok()

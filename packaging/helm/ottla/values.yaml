@@ -75,10 +75,12 @@ cluster:
 
 # A Secret with tls.crt and tls.key. It turns TLS on.
 tlsSecret: { name: "" }
-# The first password of the user admin. It turns logins and permissions on.
+# The first password of the user admin. It turns logins and permissions on, and needs tlsSecret or allowClearText.
 adminPasswordSecret: { name: "", key: password }
 # Whether load balancers and node ports are allowed without adminPasswordSecret.
 exposeWithoutPassword: false
+# Whether passwords are allowed without tlsSecret, and plain HTTP is allowed beside tlsSecret.
+allowClearText: false
 
 # A second listener on port 9094, with a Service for each broker.
 external:
@@ -93,7 +95,8 @@ external:
 http:
   # More host names for the console and the registry, such as that of an Ingress.
   hosts: []
-  # Whether the console, the metrics and the registry refuse plain HTTP. It needs tlsSecret. With adminPasswordSecret, they always do.
+  # Whether the console, the metrics and the registry refuse plain HTTP. It needs tlsSecret. With adminPasswordSecret too, they always do.
+  # With tlsSecret alone, set either this value or allowClearText.
   requireTls: false
 
 registry:

@@ -11,11 +11,17 @@ pod:
   values: { advertise: pod }
   settings: { advertise: "INTERNAL://ottla-0.ottla-headless.123.svc:9092" }
 tls-with-service:
-  values: { advertise: service, tlsSecret: { name: tls } }
+  values: { advertise: service, tlsSecret: { name: tls }, allowClearText: true }
   settings: { advertise: "INTERNAL://ottla.123.svc:9092", http.security: none }
 tls-on-every-port:
   values: { tlsSecret: { name: tls }, http: { requireTls: true } }
   settings: { http.security: encrypted }
+tls-with-own-http-security:
+  values: { tlsSecret: { name: tls }, settings: { http.security: tls } }
+  settings: { http.security: tls }
+passwords-without-tls:
+  values: { adminPasswordSecret: { name: admin }, mqtt: { enabled: true }, allowClearText: true }
+  settings: { http.security: password, mqtt.listen: "SASL_PLAINTEXT://:1883" }
 tls-on-every-port-with-users:
   values: { tlsSecret: { name: tls }, http: { requireTls: true }, adminPasswordSecret: { name: admin } }
   settings: { http.security: tls }
@@ -29,6 +35,7 @@ text:
     tlsSecret: { name: "true" }
     mqtt: { enabled: true, service: { type: LoadBalancer } }
     exposeWithoutPassword: true
+    http: { requireTls: true }
     tolerations: [{ key: brokers, operator: Exists }]
     nodeSelector: { fast: "true" }
     env: { TEXT: &text "a \"b\" 'c' \\n $(POD_NAME) $$ {{ .d }} #e: é😀\x7f\x85\u2028\t\r\n---\n[f]", NUMBER: 10000000, FLAG: false }
@@ -60,6 +67,7 @@ postgres:
   values:
     cluster: { enabled: true, brokers: 2, database: &database { urlSecret: { name: postgres } } }
     adminPasswordSecret: { name: admin }
+    allowClearText: true
     # Helm removes a value that the user leaves empty.
     <<: { backup: null, settings: null, secretSettings: null, topics: null, env: null, podLabels: null, podAnnotations: null, affinity: null, mountedSecrets: null }
   settings: { node.id: 1, broker.rack: zone-b, http.security: password }

@@ -19,6 +19,10 @@ needs cluster.bucket.account: { cluster: { <<: *cluster, bucket: { url: "az://a"
 external.host needs {id}: { cluster: *cluster, external: { host: a } }
 would need no password: { mqtt: { enabled: true, service: { type: NodePort } } }
 requireTls needs tlsSecret.name: { http: { requireTls: true } }
+passwords would cross: { adminPasswordSecret: { name: admin } }
+network in clear text: { settings: { listener.security.protocol.map: "INTERNAL:SASL_SSL" } }
+allowClearText=true to keep clients without TLS: { mqtt: { enabled: true }, settings: { authorizer.class.name: a } }
+would also answer without TLS: { tlsSecret: { name: tls } }
 needs mqtt.enabled: { mqtt: { routes: [{ filter: a, topic: b }] } }
 remove memory.budget: { settings: { memory: { budget: 1GiB } } }
 use secretSettings: { settings: { ssl.key.password: a } }

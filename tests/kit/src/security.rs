@@ -42,7 +42,12 @@ impl Security<'_> {
 struct Tokens;
 
 impl TokenCheck for Tokens {
-    fn check(&self, token: &str) -> Option<TokenUser> {
-        Some(TokenUser { name: token.strip_prefix("valid.")?.into(), expires_in: Duration::from_secs(3600) })
+    fn check(&self, token: &str) -> Result<TokenUser, String> {
+        let name = token.strip_prefix("valid.").ok_or("it is invalid")?.into();
+        Ok(TokenUser { name, expires_in: Duration::from_secs(3600) })
+    }
+
+    fn shares_names(&self) -> bool {
+        true
     }
 }

@@ -1,5 +1,6 @@
 //! Tests `ottla cluster import`, and HTTP in a cluster, with the binary, Postgres and MinIO.
 
+mod access;
 mod http;
 mod import;
 mod mqtt;

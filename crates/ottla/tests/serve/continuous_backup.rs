@@ -246,6 +246,20 @@ fn a_restore_goes_back_to_before_a_deletion() {
 }
 
 #[test]
+fn going_back_does_not_create_admin_with_its_first_password() {
+    let (site, first) = (Site::new(), "--set=admin.password=first");
+    let old = site.with_orders();
+    let before = wait_for_copy(&old);
+    old.broker.stop(Signal::TERM);
+    let old = site.serve(&["--restore", first]);
+    site.run(&old.broker, "ottla user remove admin --yes");
+    old.broker.stop(Signal::TERM);
+
+    let new = site.serve(&["--restore", "--at", &before, first]);
+    assert_eq!(site.run(&new.broker, "ottla user list -o json"), "[]\n");
+}
+
+#[test]
 fn a_mirror_brings_back_one_topic_from_a_restored_copy() {
     let site = Site::new();
     let real = site.with_orders();

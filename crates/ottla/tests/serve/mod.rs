@@ -26,6 +26,7 @@ pub(crate) mod process;
 mod released_data;
 mod renewal;
 mod restore;
+mod revoked_access;
 mod secured_data;
 mod security;
 mod service;

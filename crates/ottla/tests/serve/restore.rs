@@ -110,7 +110,7 @@ fn a_restore_needs_an_empty_directory_and_keeps_the_records_of_an_older_version(
         text.contains("keeps all records until you configure one") && text.contains("all is well"),
         "{text}"
     );
-    assert_eq!(retention(dir, &["--data", "new"]).0, "-1");
+    assert_eq!(retention(dir, &["--data", "new", "--insecure"]).0, "-1");
 }
 
 fn init(client: &mut TestClient, id: Option<&'static str>) -> ProducerInstance {

@@ -8,6 +8,7 @@ use super::{check_refused, process::Ottla};
 use crate::cli::shell::Shell;
 
 const AUTHORIZER: (&str, &str) = ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer");
+const ANONYMOUS: (&str, &str) = ("super.users", "User:ANONYMOUS");
 const SASL: (&str, &str) = ("mqtt.listen", "SASL_PLAINTEXT://127.0.0.1:0");
 
 fn start(shell: &Shell, settings: &[(&str, &str)]) -> Result<Server, Error> {
@@ -17,7 +18,7 @@ fn start(shell: &Shell, settings: &[(&str, &str)]) -> Result<Server, Error> {
 
 fn condition(server: &Server) -> &'static str {
     let is_raised = |code: &&str| !server.broker().conditions().cases(code).is_empty();
-    ["secured-data-open", "users-unused", "anonymous-access"].into_iter().find(is_raised).unwrap_or("healthy")
+    ["secured-data-open", "anonymous-access"].into_iter().find(is_raised).unwrap_or("healthy")
 }
 
 fn outcome(shell: &Shell, settings: &[(&str, &str)]) -> &'static str {
@@ -38,8 +39,8 @@ fn data_stays_secured_until_its_operator_gives_that_up() {
         (&[AUTHORIZER], "healthy"),
         (&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")], "refused"),
         (&[("secured.data", "open")], "secured-data-open"),
-        (&[AUTHORIZER, ("super.users", "User:ANONYMOUS")], "refused"),
-        (&[SASL, ("super.users", "User:ANONYMOUS")], "anonymous-access"),
+        (&[AUTHORIZER, ANONYMOUS], "refused"),
+        (&[SASL, ANONYMOUS], "anonymous-access"),
         (&[("secured.data", "forget")], "healthy"),
         (&[], "healthy"),
         (&[SASL], "healthy"),
@@ -51,20 +52,44 @@ fn data_stays_secured_until_its_operator_gives_that_up() {
 }
 
 #[test]
-fn data_without_a_mark_starts_with_a_condition() {
+fn users_and_allows_without_a_mark_count_as_secured() {
     let shell = Shell::new("");
-    shell.run("for name in admin ann; do echo secret | ottla user add $name --data data; done");
+    let unmarked = |settings: &[_]| {
+        let _ = fs::remove_file(shell.dir.path().join("data/access.state"));
+        outcome(&shell, settings)
+    };
+    let console = ("admin.password", "secret");
+    shell.run("echo secret | ottla user add admin --data data");
     assert_eq!(outcome(&shell, &[]), "healthy");
-    fs::remove_file(shell.dir.path().join("data/access.state")).unwrap();
-    assert_eq!(outcome(&shell, &[SASL, ("secured.data", "protect")]), "healthy");
-    assert_eq!(outcome(&shell, &[]), "refused");
-    fs::remove_file(shell.dir.path().join("data/access.state")).unwrap();
-    assert_eq!(outcome(&shell, &[SASL]), "healthy");
-    let server = start(&shell, &[]).unwrap();
-    assert_eq!(condition(&server), "secured-data-open");
-    for (user, expected) in [("admin", "users-unused"), ("ann", "healthy")] {
-        let output = Shell::new(server.address()).run(&format!("ottla user remove {user} --yes"));
-        assert_eq!(condition(&server), expected, "{output}");
+    assert_eq!([unmarked(&[]), unmarked(&[console])], ["refused", "healthy"]);
+    shell.run("echo secret | ottla user add ann --data data");
+    assert_eq!(unmarked(&[console]), "refused");
+    assert_eq!(unmarked(&[("secured.data", "open")]), "secured-data-open");
+    assert_eq!([unmarked(&[("secured.data", "forget")]), outcome(&shell, &[])], ["healthy"; 2]);
+    assert_eq!([unmarked(&[SASL]), outcome(&shell, &[AUTHORIZER, ANONYMOUS])], ["healthy", "refused"]);
+
+    let shell = Shell::new("");
+    let server = start(&shell, &[AUTHORIZER, ANONYMOUS]).unwrap();
+    Shell::new(server.address()).run("ottla acl add -u ann -t orders --operation read");
+    drop(server);
+    assert_eq!([outcome(&shell, &[AUTHORIZER, ANONYMOUS]), outcome(&shell, &[])], ["healthy", "refused"]);
+}
+
+#[test]
+fn an_import_from_a_kafka_with_users_is_secured() {
+    for (user, topics, expected) in
+        [("", "", "healthy"), ("ann", "", "refused"), ("ann", "--topic orders", "refused")]
+    {
+        let shell = Shell::new("");
+        let server = start(&shell, &[]).unwrap();
+        Shell::new(server.address()).run("ottla topic create orders");
+        drop(server);
+        let script = format!(
+            "for name in {user}; do echo secret | ottla user add $name --data data; done
+             ottla storage export kafka --data data && rm -r data && ottla storage import kafka --data data {topics}"
+        );
+        shell.check(&format!("({script}) >log 2>&1 || cat log"), "");
+        assert_eq!(outcome(&shell, &[]), expected, "{user} {topics}");
     }
 }
 

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use ottla_engine::{
     AlterError, TopicRequest, UserChange,
+    metrics::Listed,
     rules::{Credential, ITERATIONS_MIN, Mechanism},
     settings::{Brokers, SettingChange, SettingChanges},
 };
+use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -18,10 +20,15 @@ use ottla_protocol::{
 use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
 use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, SettingsOwner, Shard, TopicStore};
-use ottla_testing_internal::schemas::{IDS, ORDER, OTHER, VALID};
+use ottla_storage_cluster::Options;
+use ottla_testing_internal::{
+    Setup,
+    schemas::{IDS, ORDER, OTHER, VALID},
+};
 use serde_json::json;
 
 use super::site::{Member, Site, until};
+use crate::cli::shell::Shell;
 
 #[test]
 fn a_broker_stops_if_it_cannot_read_a_permission() {
@@ -68,12 +75,7 @@ fn removing_a_user_ends_its_connections_to_other_brokers() {
             .block_on(one.controller().alter_users(vec![("alice".into(), set.clone()), ("bob".into(), set)]))
             .unwrap();
         site.runtime.block_on(other.controller().catch_up()).unwrap();
-        let [alice, bob] = ["alice", "bob"].map(|user| {
-            let peer = "127.0.0.1:1".parse().unwrap();
-            let listed = other.metrics().connections.add(peer, "kafka", "CLIENTS", other.clock().wall());
-            listed.claim(user);
-            listed
-        });
+        let [alice, bob] = ["alice", "bob"].map(|user| log_in(&members[1], user));
 
         site.runtime
             .block_on(one.controller().alter_users(vec![("alice".into(), UserChange::Remove(mechanism))]))
@@ -81,6 +83,87 @@ fn removing_a_user_ends_its_connections_to_other_brokers() {
         until(|| alice.is_revoked());
         assert!(!bob.is_revoked());
     });
+}
+
+/// Lists a connection of this user.
+fn log_in(member: &Member, user: &str) -> Listed {
+    let (broker, peer) = (member.kafka.broker(), "127.0.0.1:1".parse().unwrap());
+    let listed = broker.metrics().connections.add(peer, "kafka", "CLIENTS", broker.clock().wall());
+    listed.claim(user);
+    listed
+}
+
+#[test]
+fn revoked_access_ends_on_all_brokers_or_the_silent_one_is_named() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [one, other] = site.start();
+        let add = || one.call("POST", "/api/v1/users", &json!({"name": "ann", "password": "a"}));
+        for (method, path, body) in [
+            ("PATCH", "/api/v1/users/ann", json!({"password": "b"})),
+            ("DELETE", "/api/v1/users/ann/connections", json!(null)),
+            ("DELETE", "/api/v1/users/ann", json!(null)),
+        ] {
+            add();
+            let [ann, bob] = ["ann", "bob"].map(|user| log_in(&other, user));
+            assert_eq!(one.call(method, path, &body).0, 200);
+            assert_eq!([ann.is_revoked(), bob.is_revoked()], [true, false], "{path}");
+
+            add();
+            other.host.set_loses_calls(true);
+            let (status, text) = one.call(method, path, &body);
+            assert!(status == 503 && text.contains("broker 2 does not answer"), "{path}: {text}");
+            other.host.set_loses_calls(false);
+            site.runtime.block_on(other.kafka.broker().controller().catch_up()).unwrap();
+
+            // The cluster has dropped this broker, and a removed name is in use again before it returns.
+            add();
+            let ann = log_in(&other, "ann");
+            other.host.set_frozen(true);
+            until(|| one.cluster().view().nodes.len() == 1);
+            assert_eq!(one.call(method, path, &body).0, 200);
+            add();
+            other.host.set_frozen(false);
+            until(|| ann.is_revoked());
+            assert!(!bob.is_revoked());
+            until(|| {
+                [&one, &other]
+                    .iter()
+                    .all(|it| it.cluster().view().nodes.len() == 2 && it.get("/readyz").0 == 200)
+            });
+        }
+    });
+}
+
+#[test]
+fn a_user_changes_its_own_password_through_any_broker() {
+    const AUTHORIZER: &str = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
+    let site = Site::new();
+    let members = [1, 2].map(|id| {
+        let mechanisms = vec![SaslMechanism::Scram(Mechanism::Sha256)];
+        let security = ListenerSecurity { mechanisms, ..ListenerSecurity::default() };
+        let (settings, users) = (&[AUTHORIZER, "super.users=User:ann"], &[("ann", "p0")]);
+        site.join_with(id, Setup { security, settings, users, ..Setup::default() }, Options::new)
+    });
+    until(|| members.iter().all(|it| it.cluster().view().nodes.len() == 2));
+    site.runtime.block_on(members[0].kafka.broker().controller().catch_up()).unwrap();
+    let commands = [
+        "ottla user add ann --topic t < p",
+        "ottla apply f --yes",
+        "ottla user disconnect ann; ottla user add ann < p",
+        "ottla user remove ann --yes",
+    ];
+    for (turn, command) in commands.into_iter().enumerate() {
+        let (shell, old) =
+            (Shell::new(members[turn % 2].kafka.address()), members.each_ref().map(|it| log_in(it, "ann")));
+        let login = format!(
+            "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=ann -X sasl.password=p{turn}"
+        );
+        shell.run(&format!(r#"printf '[users.ann]\npassword.file = "p"' > f; echo p{} > p"#, turn + 1));
+        let script = format!(r#"ottla() {{ command ottla "$@" {login} || echo failed; }}; {command}"#);
+        let output = shell.run(&script);
+        assert!(!output.contains("failed") && old.iter().all(|it| it.is_revoked()), "{command}: {output}");
+    }
 }
 
 #[test]

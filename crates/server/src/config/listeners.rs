@@ -76,6 +76,11 @@ impl Listener {
         let (name, protocol) = Protocol::ALL[0];
         Self { address, optional, name: name.into(), protocol }
     }
+
+    /// Whether its clients must authenticate. `settings` are its own.
+    pub(crate) fn authenticates(&self, settings: &BrokerSettings) -> bool {
+        self.protocol.sasl || (self.protocol.tls && settings.client_certificates == "required")
+    }
 }
 
 /// An address that clients are told to connect to.

@@ -394,6 +394,7 @@ impl Layered {
             self.merge(machine).map_err(|error| error.without_secrets().with_references(&references))?;
         let config = Config { references, ..config };
         bucket::check(&config)?;
+        mqtt::check_clear_text(&config, machine)?;
         ottla_http::check_alert_urls(&config.settings)
             .map_err(|(name, error)| config.fault("", name, error))?;
         Ok(Config { warnings: config.find_warnings(), ..config })

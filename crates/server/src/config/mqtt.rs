@@ -6,7 +6,7 @@ use ottla_engine::settings::BrokerSettings;
 use ottla_lean::SortedMap;
 use ottla_mqtt::{Route, Routes};
 
-use super::{ConfigError, Host, Listener, Place, Placed, listeners};
+use super::{Config, ConfigError, Host, Listener, Place, Placed, listeners};
 
 /// The setting with the addresses.
 pub const LISTEN: &str = "mqtt.listen";
@@ -94,4 +94,26 @@ impl MqttConfig {
         })?;
         Ok(Self { listeners, routes, declared })
     }
+}
+
+/// Refuses an address that would take passwords from other machines in clear text, unless it names its protocol.
+/// A broker that checks permissions takes passwords on every MQTT listener.
+pub(super) fn check_clear_text(config: &Config, machine: &impl Host) -> Result<(), ConfigError> {
+    let Some(place) = config.place(LISTEN) else { return Ok(()) };
+    let mut is_secured = config.settings.checks_permissions;
+    for listener in config.listeners.iter().chain(&config.mqtt.listeners) {
+        is_secured |= listener.authenticates(&config.settings_of(&listener.name)?);
+    }
+    let is_readable = |it: &Listener| !it.protocol.tls && !it.address.ip().to_canonical().is_loopback();
+    for address in config.settings.mqtt.listen.iter().filter(|it| is_secured && !it.contains("://")) {
+        let given = Placed { value: address.clone(), place: place.clone() };
+        if listeners::listeners(&[given], &config.settings, machine)?.iter().any(is_readable) {
+            let fault = format!(
+                "MQTT clients would send their passwords to {address} in clear text. Write SASL_SSL://HOST:8883 for TLS, \
+                 or PLAINTEXT://{address} to allow clear text"
+            );
+            return Err(ConfigError::new(place.clone(), fault));
+        }
+    }
+    Ok(())
 }

@@ -104,6 +104,28 @@ fn a_broker_of_a_cluster_notes_that_it_ignores_a_data_directory() {
 }
 
 #[test]
+fn a_secured_broker_takes_mqtt_passwords_in_clear_text_only_with_a_protocol() {
+    let load = |file, mqtt: &str| load_file(file, |args| args.mqtt = vec![mqtt.into()]);
+    let secured = "listen = 'SASL_SSL://:9092'";
+    for (file, mqtt) in [
+        (secured, "0.0.0.0:1883"),
+        ("", "SASL_SSL://:8883,0.0.0.0:1883"),
+        ("listen = 'SSL://:9092'\n'listener.name.ssl.ssl.client.auth' = 'required'", "0.0.0.0:1883"),
+        (
+            "'authorizer.class.name' = 'org.apache.kafka.metadata.authorizer.StandardAuthorizer'",
+            "0.0.0.0:1883",
+        ),
+    ] {
+        let fault = load(file, mqtt).unwrap_err().to_string();
+        assert!(fault.starts_with("--mqtt: ") && fault.contains(" PLAINTEXT://0.0.0.0:1883 "), "{fault}");
+    }
+    for mqtt in ["PLAINTEXT://0.0.0.0:1883", "SASL_PLAINTEXT://:1883", "127.0.0.1:1883", "both:1883", "off"] {
+        load(secured, mqtt).unwrap();
+    }
+    load("listen = 'SSL://:9092'", "0.0.0.0:1883").unwrap();
+}
+
+#[test]
 fn without_flags_and_file_the_defaults_apply() {
     let config = load(&Flags::default(), &Fake::default()).unwrap();
     assert_eq!(config.data, Path::new("ottla-data"));
@@ -750,21 +772,16 @@ fn a_value_without_a_meaning_gives_a_warning_and_grants_nothing() {
 }
 
 #[test]
-fn tokens_and_certificates_that_can_name_a_super_user_get_a_warning() {
+fn certificates_that_can_name_a_super_user_get_a_warning() {
     let warnings = |more: &str| {
         let start = "listeners=SSL://127.0.0.1:1,SASL_SSL://127.0.0.1:2\nsuper.users=User:admin\nssl.client.auth=required";
         let args = flags(|args| args.config = Some("a.properties".into()));
         load(&args, &Fake::with_file(format!("{start}\n{more}"))).unwrap().warnings().join("\n")
     };
-    let tokens = "sasl.enabled.mechanisms=PLAIN,OAUTHBEARER";
-    assert!(warnings(tokens).contains("a token with the name \"admin\" is a super user"));
     assert!(warnings("ssl.principal.mapping.rules=RULE:CN=(.*)/$1/").contains("a certificate with CN=admin"));
-    for safe in [
-        "sasl.enabled.mechanisms=OAUTHBEARER",
-        "ssl.principal.mapping.rules=RULE:CN=(.*)/cert-$1/",
-        &format!("{tokens}\nlistener.name.sasl_ssl.sasl.oauthbearer.user.prefix=token-"),
-        &format!("{tokens}\nsasl.oauthbearer.user.prefix="),
-    ] {
+    for safe in
+        ["sasl.enabled.mechanisms=PLAIN,OAUTHBEARER", "ssl.principal.mapping.rules=RULE:CN=(.*)/cert-$1/"]
+    {
         assert_eq!(warnings(safe), "", "{safe}");
     }
 }

@@ -51,10 +51,10 @@ impl Config {
             .collect()
     }
 
-    /// Finds the tokens and certificates that can have the name of a super user, if users also log in in another way.
+    /// Finds the certificates that can have the name of a super user, if users also log in in another way.
     fn shared_super_users(&self) -> Vec<String> {
         let kafka = self.listeners.iter().map(|it| (it, false));
-        let (mut has_passwords, mut warnings) = (false, SortedSet::new());
+        let (mut has_logins, mut warnings) = (false, SortedSet::new());
         let mut names = self.settings.super_users.iter().filter_map(|it| it.strip_prefix("User:"));
         let Some(user) = names.find(|name| *name != ANONYMOUS && !name.contains('=')) else {
             return Vec::new();
@@ -64,14 +64,9 @@ impl Config {
             let start = format!("listener {}:", listener.name);
             if listener.protocol.sasl {
                 let mechanisms = &settings.sasl_mechanisms;
-                has_passwords |= is_mqtt || mechanisms.iter().any(|it| it != "OAUTHBEARER");
-                let has_tokens = !is_mqtt && mechanisms.iter().any(|it| it == "OAUTHBEARER");
-                let prefix = "sasl.oauthbearer.user.prefix";
-                if has_tokens && settings.given(prefix).is_none() {
-                    warnings.insert(format!(
-                        "{start} a token with the name {user:?} is a super user. Set {prefix}, or make it empty to allow that"
-                    ));
-                }
+                has_logins |= is_mqtt
+                    || mechanisms.iter().any(|it| it != "OAUTHBEARER")
+                    || settings.given("sasl.oauthbearer.user.prefix").is_none();
             } else if listener.protocol.tls
                 && settings.client_certificates != "none"
                 && let Ok(rules) = NameRules::parse(&settings.certificate_rules)
@@ -82,7 +77,7 @@ impl Config {
                 ));
             }
         }
-        let has_several_sources = has_passwords || warnings.len() > 1;
+        let has_several_sources = has_logins || warnings.len() > 1;
         warnings.into_iter().filter(|_| has_several_sources).collect()
     }
 

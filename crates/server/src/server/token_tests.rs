@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{Clock, SystemClock};
+use ottla_engine::{UserChange, credentials};
+use ottla_lean::task::block_thread_on;
+use ottla_storage::{Clock, SeededRandom, SystemClock};
 use ottla_testing_internal::{Authority, eventually};
 use serde_json::json;
 
@@ -68,6 +70,7 @@ fn http_and_the_registry_accept_the_tokens_of_each_listener() {
         .set("listener.security.protocol.map", "A:SASL_PLAINTEXT,B:SASL_PLAINTEXT")
         .set("sasl.enabled.mechanisms", "OAUTHBEARER")
         .set("sasl.oauthbearer.clock.skew.seconds", 0)
+        .set("sasl.oauthbearer.user.prefix", "")
         .set("super.users", "User:admin");
     for (name, issuer) in [("a", &one), ("b", &other)] {
         let path = dir.path().join(name);
@@ -109,6 +112,36 @@ fn http_and_the_registry_accept_the_tokens_of_each_listener() {
     let soon = SystemClock::new().wall().0 as f64 / 1000.0 + 0.5;
     let response = call(&server, &token(&one, "admin", soon), "GET /api/v1/topics/t/records?follow=true", "");
     assert!(["200", "401"].contains(&&response[9..12]), "{response}");
+}
+
+#[test]
+fn a_token_gets_the_name_of_a_user_with_a_password_only_with_an_empty_prefix() {
+    let issuer = Issuer::new("a");
+    for (prefix, expected) in
+        [(None, ["401", "401", "200"]), (Some("pay"), ["200", "200", "401"]), (Some(""), ["200"; 3])]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let keys = dir.path().join("keys");
+        fs::write(&keys, issuer.document()).unwrap();
+        let mut builder = Server::builder()
+            .data(dir.path().join("data"))
+            .listen("SASL_PLAINTEXT://127.0.0.1:0")
+            .http("127.0.0.1:0")
+            .set("sasl.enabled.mechanisms", "SCRAM-SHA-512,OAUTHBEARER")
+            .set(ADDRESS, format!("file://{}", keys.display()));
+        if let Some(prefix) = prefix {
+            builder = builder.set("sasl.oauthbearer.user.prefix", prefix);
+        }
+        let server = builder.start_blocking().unwrap();
+        let [credential, _] = credentials("a password", &SeededRandom::new(1));
+        let changes = vec![("payroll".into(), UserChange::Set(credential))];
+        block_thread_on(server.broker().controller().alter_users(changes)).unwrap();
+        let statuses = ["admin", "payroll", "roll"].map(|user| {
+            let token = issuer.token(&json!({"sub": user, "iat": 1, "exp": 1e12}));
+            call(&server, &token, "GET /api/v1/topics", "")[9..12].to_owned()
+        });
+        assert_eq!(statuses, expected, "{prefix:?}");
+    }
 }
 
 #[test]

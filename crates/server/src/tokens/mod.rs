@@ -62,13 +62,14 @@ pub enum TokenError {
 }
 
 /// Starts to check tokens according to these settings. If a server does not send the keys within
-/// [`START_WAIT_MAX`], clients with tokens are refused until it does.
+/// [`START_WAIT_MAX`], clients with tokens are refused until it does. `has_certificates` tells whether any listener takes certificates.
 ///
 /// # Errors
 /// [`TokenError`]. An unusable file is an error too, because it does not become usable by itself.
 pub fn checker(
     listener: &str,
     settings: &BrokerSettings,
+    has_certificates: bool,
     clock: Arc<dyn Clock>,
     conditions: &Conditions,
 ) -> Result<Arc<dyn TokenCheck>, TokenError> {
@@ -76,7 +77,8 @@ pub fn checker(
     let source = Source::new(&address)?;
     let first = matches!(source, Source::File(_)).then(|| source.read()).transpose()?;
     let report = KeyReport { conditions: conditions.clone(), subject: format!("listener {listener}") };
-    Ok(Arc::new(Tokens::start(source, first, rules(settings), Pace::new(settings), clock, report)?))
+    let rules = rules(settings, has_certificates);
+    Ok(Arc::new(Tokens::start(source, first, rules, Pace::new(settings), clock, report)?))
 }
 
 /// The effective value of a setting.
@@ -97,17 +99,16 @@ fn number(settings: &BrokerSettings, name: &str) -> u64 {
     }
 }
 
-fn rules(settings: &BrokerSettings) -> Rules {
-    let claim = |name, default: &str| text(settings, name).unwrap_or_else(|| default.into());
+fn rules(settings: &BrokerSettings, has_certificates: bool) -> Rules {
     Rules {
         audiences: match value(settings, "sasl.oauthbearer.expected.audience") {
             Some(Value::List(names)) => names,
             _ => Vec::new(),
         },
         issuer: text(settings, "sasl.oauthbearer.expected.issuer"),
-        user_claim: claim("sasl.oauthbearer.sub.claim.name", "sub"),
-        user_prefix: text(settings, "sasl.oauthbearer.user.prefix").unwrap_or_default(),
-        scope_claim: claim("sasl.oauthbearer.scope.claim.name", "scope"),
+        user_claim: text(settings, "sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".into()),
+        user_prefix: value(settings, "sasl.oauthbearer.user.prefix").map(|it| it.to_string()),
+        has_certificates,
         clock_skew: Duration::from_secs(number(settings, "sasl.oauthbearer.clock.skew.seconds")),
     }
 }
@@ -194,26 +195,25 @@ impl fmt::Debug for Tokens {
 }
 
 impl TokenCheck for Tokens {
-    fn check(&self, token: &str) -> Option<TokenUser> {
+    fn check(&self, token: &str) -> Result<TokenUser, String> {
         let keys = self.keys.read().clone();
         let checked = rules::check(token, &keys, &self.rules, self.clock.wall().0);
         if checked == Err(Refusal::UnknownKey) {
             // If this fails, the thread has such a request already.
             let _ = self.unknown_key.try_send(());
         }
-        checked.inspect_err(|why| tracing::debug!("refused a token: {why}")).ok()
+        checked.map_err(|why| match self.has_keys() {
+            true => why.to_string(),
+            false => "the broker has no keys of the identity provider".into(),
+        })
+    }
+
+    fn shares_names(&self) -> bool {
+        self.rules.user_prefix.as_deref() == Some("")
     }
 
     fn has_keys(&self) -> bool {
         **self.keys.read() != Keys::default()
-    }
-
-    fn refusal(&self, token: &str) -> Option<String> {
-        let keys = self.keys.read().clone();
-        if *keys == Keys::default() {
-            return Some("the broker has no keys of the identity provider".into());
-        }
-        rules::check(token, &keys, &self.rules, self.clock.wall().0).err().map(|why| why.to_string())
     }
 }
 
@@ -311,7 +311,7 @@ mod tests {
     }
 
     fn start(path: &Path, first: Option<Keys>, report: KeyReport) -> Tokens {
-        let rules = Rules { user_claim: "sub".into(), scope_claim: "scope".into(), ..Rules::default() };
+        let rules = Rules { user_claim: "sub".into(), ..Rules::default() };
         Tokens::start(Source::File(path.into()), first, rules, PACE, Arc::new(ManualClock::at(5_000)), report)
             .unwrap()
     }
@@ -324,7 +324,7 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "a limit for the test")]
     fn wait(tokens: &Tokens, token: &str) {
         let begun = Instant::now();
-        while tokens.check(token).is_none() {
+        while tokens.check(token).is_err() {
             assert!(begun.elapsed() < Duration::from_secs(30), "the token stays invalid");
             thread::sleep(Duration::from_millis(1));
         }
@@ -338,15 +338,15 @@ mod tests {
         fs::write(&path, old.document()).unwrap();
         let tokens = start(&path, Source::File(path.clone()).read().ok(), report());
         let user = TokenUser { name: "alice".into(), expires_in: Duration::from_secs(5) };
-        assert_eq!(tokens.check(&token(&old)), Some(user));
-        assert_eq!(tokens.check(&token(&new)), None);
+        assert_eq!(tokens.check(&token(&old)), Ok(user));
+        assert!(tokens.check(&token(&new)).is_err());
         fs::write(&path, new.document()).unwrap();
         wait(&tokens, &token(&new));
-        assert_eq!(tokens.check(&token(&old)), None);
+        assert!(tokens.check(&token(&old)).is_err());
         // Damage does not replace keys that work.
         fs::write(&path, "{").unwrap();
         assert!(read_again(&Source::File(path.clone()), &tokens.keys).is_err());
-        assert!(tokens.check(&token(&new)).is_some());
+        assert!(tokens.check(&token(&new)).is_ok());
         fs::write(&path, r#"{"keys": []}"#).unwrap();
         let keys = RwLock::new(Arc::new(Keys::parse(new.document().as_bytes()).unwrap()));
         read_again(&Source::File(path), &keys).unwrap();
@@ -363,21 +363,22 @@ mod tests {
         let cases = || ["token-keys-missing", "token-keys-outdated"].map(|code| conditions.cases(code).len());
         let tokens = start(&path, None, report);
         assert!(eventually(|| cases() == [1, 0]));
-        assert_eq!(tokens.check(&token(&issuer)), None);
+        assert!(tokens.check(&token(&issuer)).is_err());
         fs::write(&path, issuer.document()).unwrap();
         wait(&tokens, &token(&issuer));
         let stranger = token(&Issuer::new("k2"));
         for (document, expected) in [("{", [0, 1]), (r#"{"keys": []}"#, [1, 0]), (&issuer.document(), [0, 0])]
         {
             fs::write(&path, document).unwrap();
-            assert!(eventually(|| tokens.check(&stranger).is_none() && cases() == expected), "{document}");
+            assert!(eventually(|| tokens.check(&stranger).is_err() && cases() == expected), "{document}");
         }
     }
 
     #[test]
     fn settings_name_the_keys() {
         let clock = Arc::new(ManualClock::at(5_000));
-        let checker = |settings: &BrokerSettings| checker("A", settings, clock.clone(), &report().conditions);
+        let checker =
+            |settings: &BrokerSettings| checker("A", settings, false, clock.clone(), &report().conditions);
         let mut settings = BrokerSettings::default();
         assert!(matches!(checker(&settings), Err(TokenError::Missing)));
         settings.apply(ADDRESS, "http://localhost/keys").unwrap();
@@ -395,7 +396,6 @@ mod tests {
             ("sasl.oauthbearer.expected.issuer", "me"),
             ("sasl.oauthbearer.sub.claim.name", "email"),
             ("sasl.oauthbearer.user.prefix", "token-"),
-            ("sasl.oauthbearer.scope.claim.name", "scp"),
             ("sasl.oauthbearer.clock.skew.seconds", "0"),
         ] {
             settings.apply(name, value).unwrap();
@@ -404,9 +404,9 @@ mod tests {
         let mut claims =
             json!({"email": "a@b", "iat": 1, "exp": 10, "iss": "me", "aud": "other", "scope": ""});
         let user = TokenUser { name: "token-a@b".into(), expires_in: Duration::from_secs(5) };
-        assert_eq!(tokens.check(&issuer.token(&claims)), Some(user));
+        assert_eq!(tokens.check(&issuer.token(&claims)), Ok(user));
         claims["exp"] = 5.into();
-        assert_eq!(tokens.check(&issuer.token(&claims)), None);
+        assert!(tokens.check(&issuer.token(&claims)).is_err());
     }
 
     #[test]

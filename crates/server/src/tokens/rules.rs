@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use jsonwebtoken::{Validation, decode, decode_header};
-use ottla_engine::SECURITY_TEXT_MAX;
+use ottla_engine::{SECURITY_TEXT_MAX, rules::is_certificate_subject};
 use ottla_kafka::TokenUser;
-use ottla_lean::SortedSet;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
@@ -24,9 +23,9 @@ pub struct Rules {
     /// The claim that holds the name of the user.
     pub user_claim: String,
     /// The user's name is this text and the claim.
-    pub user_prefix: String,
-    /// The claim that holds the scopes. They give no permissions, but must be valid.
-    pub scope_claim: String,
+    pub user_prefix: Option<String>,
+    /// Whether certificates name users of this broker too.
+    pub has_certificates: bool,
     /// How far the clock of the issuer may be off.
     pub clock_skew: Duration,
 }
@@ -52,6 +51,8 @@ pub enum Refusal {
     Audience,
     #[error("it is from another issuer than sasl.oauthbearer.expected.issuer")]
     Issuer,
+    #[error("its name is the subject of a certificate: see sasl.oauthbearer.user.prefix")]
+    Subject,
 }
 
 /// The user of a token. `now_ms` is the time since the Unix epoch.
@@ -66,13 +67,15 @@ pub fn check(token: &str, keys: &Keys, rules: &Rules, now_ms: i64) -> Result<Tok
     {
         return Err(Refusal::Issuer);
     }
-    check_scopes(claims.get(&rules.scope_claim))?;
     let name = claims.get(&rules.user_claim).and_then(Value::as_str).map(str::trim);
     let name = name.filter(|name| {
         !name.is_empty() && name.len() <= SECURITY_TEXT_MAX && !name.chars().any(char::is_control)
     });
     let name = name.ok_or(Refusal::Claim("with the name of the user"))?;
-    Ok(TokenUser { name: [&*rules.user_prefix, name].concat(), expires_in })
+    if rules.user_prefix.is_none() && rules.has_certificates && is_certificate_subject(name) {
+        return Err(Refusal::Subject);
+    }
+    Ok(TokenUser { name: [rules.user_prefix.as_deref().unwrap_or_default(), name].concat(), expires_in })
 }
 
 /// Checks the signature, and returns the claims.
@@ -131,21 +134,6 @@ fn check_audience(claims: &Map<String, Value>, expected: &[String]) -> Result<()
     if fits { Ok(()) } else { Err(Refusal::Audience) }
 }
 
-/// Scopes are a text or a list of different texts.
-fn check_scopes(scopes: Option<&Value>) -> Result<(), Refusal> {
-    let scopes = match scopes {
-        Some(Value::Array(scopes)) => scopes.iter().map(Value::as_str).collect(),
-        Some(Value::String(scope)) => vec![Some(scope.as_str())],
-        _ => Vec::new(),
-    };
-    let mut seen = SortedSet::new();
-    let valid = scopes.into_iter().all(|scope| {
-        let scope = scope.map_or("", str::trim);
-        !scope.is_empty() && seen.insert(scope)
-    });
-    if valid { Ok(()) } else { Err(Refusal::Claim("with the scopes")) }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -157,12 +145,7 @@ mod tests {
     const NOW: i64 = 1_700_000_000;
 
     fn rules() -> Rules {
-        Rules {
-            user_claim: "sub".into(),
-            scope_claim: "scope".into(),
-            clock_skew: Duration::from_secs(30),
-            ..Rules::default()
-        }
+        Rules { user_claim: "sub".into(), clock_skew: Duration::from_secs(30), ..Rules::default() }
     }
 
     fn claims() -> Value {
@@ -189,10 +172,7 @@ mod tests {
             Ok(TokenUser { name: name.into(), expires_in: Duration::from_secs(seconds) })
         };
         assert_eq!(changed(&rules(), &json!({})), user("alice", 90));
-        assert_eq!(
-            changed(&rules(), &json!({"exp": NOW as f64 + 60.5, "scope": null})).unwrap().name,
-            "alice"
-        );
+        assert_eq!(changed(&rules(), &json!({"exp": NOW as f64 + 60.5, "scope": ""})).unwrap().name, "alice");
         let other = Rules { user_claim: "email".into(), ..rules() };
         assert_eq!(changed(&other, &json!({"email": "a@b", "sub": null})), user("a@b", 90));
         let strict =
@@ -220,9 +200,6 @@ mod tests {
             (json!({"sub": 7}), Claim("with the name of the user")),
             (json!({"sub": "a\nb"}), Claim("with the name of the user")),
             (json!({"sub": "x".repeat(SECURITY_TEXT_MAX + 1)}), Claim("with the name of the user")),
-            (json!({"scope": " "}), Claim("with the scopes")),
-            (json!({"scope": ["a", "a"]}), Claim("with the scopes")),
-            (json!({"scope": ["a", 1]}), Claim("with the scopes")),
         ] {
             assert_eq!(changed(&rules(), &changes), Err(refusal), "{changes}");
         }
@@ -235,6 +212,17 @@ mod tests {
             (json!({"aud": "kafka", "iss": ["me"]}), Issuer),
         ] {
             assert_eq!(changed(&strict, &changes), Err(refusal), "{changes}");
+        }
+    }
+
+    #[test]
+    fn a_token_does_not_name_the_owner_of_a_certificate() {
+        let (mixed, device) =
+            (Rules { has_certificates: true, ..rules() }, json!({"sub": "CN=device-7,O=shop"}));
+        assert_eq!(changed(&mixed, &device), Err(Refusal::Subject));
+        assert_eq!(changed(&mixed, &json!({"sub": "YWI="})).unwrap().name, "YWI=");
+        for rules in [rules(), Rules { user_prefix: Some(String::new()), ..mixed }] {
+            assert_eq!(changed(&rules, &device).unwrap().name, "CN=device-7,O=shop");
         }
     }
 

@@ -24,7 +24,8 @@ use crate::{
     conditions::Monitor,
     delivery::ScheduleError,
     followed_reads::{self, LOSSES_CALL, READS_CALL},
-    ownership::{AWAITS_GROUPS, CATCH_UP, PROTECTS_LETTERS},
+    metrics::Connection,
+    ownership::{AWAITS_GROUPS, CATCH_UP, ENDS_LOGINS, PROTECTS_LETTERS},
     positions::{NEWS_CALL, WATCH_CALL},
     queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL},
     reader_holds::HOLD_CALL,
@@ -40,8 +41,15 @@ const NOT_RUNNING: &str = "the MQTT server is starting or stopping; try again";
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperatorCall {
-    /// Ends the connections of a user.
+    /// Ends the connections of a user to the broker that gets the call, and counts them.
     DisconnectUser(String),
+    /// Ends the connections of a user to all brokers. A broker that is out of touch does so when it
+    /// returns. The field `older_broker` of the answer names a broker that needs [`DisconnectUser`](Self::DisconnectUser) instead.
+    EndLogins(String),
+    /// Removes a user with its passwords, Allows, connections and MQTT sessions.
+    RemoveUser(String),
+    /// Ends the MQTT sessions of the [removed users](crate::removed_mqtt_users).
+    EndRemovedSessions,
     /// Lists MQTT sessions.
     Sessions(SessionQuery, Paging),
     /// Describes an MQTT session, with a page of its subscriptions.
@@ -99,7 +107,7 @@ pub enum OperatorError {
     /// The call is wrong.
     #[error("{0}")]
     Invalid(String),
-    /// The session does not exist, or MQTT is off.
+    /// The user or the session does not exist, or MQTT is off.
     #[error("{0}")]
     NotFound(String),
     /// The same call can succeed later.
@@ -128,9 +136,13 @@ impl OperatorCall {
             Self::Sessions(..) | Self::Session(..) | Self::Queues | Self::Conditions => {
                 on_cluster(Operation::Describe)
             }
-            Self::DisconnectUser(_) | Self::Kick(_) | Self::DeleteSession(_) | Self::TestAlerts => {
-                on_cluster(Operation::Alter)
-            }
+            Self::DisconnectUser(_)
+            | Self::EndLogins(_)
+            | Self::RemoveUser(_)
+            | Self::EndRemovedSessions
+            | Self::Kick(_)
+            | Self::DeleteSession(_)
+            | Self::TestAlerts => on_cluster(Operation::Alter),
             Self::MqttRoutes => on_cluster(Operation::DescribeConfigs),
             Self::Retained(..) => (Operation::Read, ResourceKind::Topic, MQTT_STATE_TOPIC),
         }
@@ -141,6 +153,9 @@ impl OperatorCall {
         let parts = |name: &SessionName| vec![name.user.clone(), name.client_id.clone()];
         match self {
             Self::DisconnectUser(user) => Some(("disconnected a user", vec![user.clone()])),
+            Self::EndLogins(user) => Some(("ended the logins of a user", vec![user.clone()])),
+            Self::RemoveUser(user) => Some(("removed a user", vec![user.clone()])),
+            Self::EndRemovedSessions => Some(("deleted the MQTT sessions of removed users", Vec::new())),
             Self::Kick(name) => Some(("disconnected an MQTT client", parts(name))),
             Self::DeleteSession(name) => Some(("deleted an MQTT session", parts(name))),
             Self::TestAlerts => Some(("tested the alerts", Vec::new())),
@@ -251,7 +266,7 @@ impl Operator {
                 } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
                     followed_reads::count_losses_for_peer(&operator.env, starts).await;
                     let _ = answer.send(Bytes::new());
-                } else if body == AWAITS_GROUPS || body == PROTECTS_LETTERS {
+                } else if body == AWAITS_GROUPS || body == PROTECTS_LETTERS || body == ENDS_LOGINS {
                     let _ = answer.send(Bytes::new());
                 } else if body != CATCH_UP {
                     let _ = answer.send(operator.answer_passed_call(&body).await);
@@ -276,8 +291,27 @@ impl Operator {
     /// Makes a call. The caller must check its [permission](OperatorCall::permission).
     #[boxed]
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
+        self.operate_for(None, call).await
+    }
+
+    /// Makes a call for a connection. That connection stays open if the call disconnects its user, so that a command can
+    /// change its own password and go on.
+    #[boxed]
+    pub async fn operate_for(
+        &self,
+        caller: Option<Arc<Connection>>,
+        call: OperatorCall,
+    ) -> Result<Value, OperatorError> {
         if let OperatorCall::DisconnectUser(user) = &call {
-            return Ok(json!({ "connections": self.security.disconnect_users(std::slice::from_ref(user)) }));
+            return Ok(
+                json!({ "connections": self.security.revoke(std::slice::from_ref(user), caller.as_ref()) }),
+            );
+        }
+        if let OperatorCall::EndLogins(user) = call {
+            return self.end_logins(user, caller).await;
+        }
+        if let OperatorCall::RemoveUser(user) = call {
+            return self.remove_user(user).await;
         }
         if let OperatorCall::Queues = call {
             let health = self.monitor.queue_health(PAGE_ITEMS_MAX).await;
@@ -294,6 +328,44 @@ impl Operator {
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);
         }
+        self.ask_mqtt(call).await
+    }
+
+    async fn end_logins(
+        &self,
+        user: String,
+        caller: Option<Arc<Connection>>,
+    ) -> Result<Value, OperatorError> {
+        let incomplete =
+            |why: String| OperatorError::Unavailable(format!("{why}, so {user:?} may still be connected"));
+        self.controller
+            .end_logins(user.clone(), caller)
+            .await
+            .map_err(|error| incomplete(error.to_string()))?;
+        if let Some(node) = self.env.ownership.broker_that_lacks(CATCH_UP).await {
+            return Err(incomplete(format!("broker {node} does not answer")));
+        }
+        Ok(json!({ "older_broker": self.env.ownership.broker_that_lacks(ENDS_LOGINS).await }))
+    }
+
+    async fn remove_user(&self, user: String) -> Result<Value, OperatorError> {
+        let removed = self.controller.remove_user(user.clone()).await;
+        if !removed.map_err(|error| OperatorError::Unavailable(error.to_string()))? {
+            return Err(OperatorError::NotFound(format!("there is no user {user:?}")));
+        }
+        // An older broker also disconnects a user without a password when it catches up.
+        let logins = self.end_logins(user, None).await;
+        let why = match (logins, self.ask_mqtt(OperatorCall::EndRemovedSessions).await) {
+            (Ok(_), Ok(_) | Err(OperatorError::NotFound(_))) => return Ok(json!({})),
+            (Err(error), _) => error.to_string(),
+            (_, Err(error)) => {
+                format!("its MQTT sessions may stay until the MQTT server starts again: {error}")
+            }
+        };
+        Err(OperatorError::Unavailable(format!("the user is removed, but {why}")))
+    }
+
+    async fn ask_mqtt(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         let other = self.env.ownership.mqtt_node().filter(|node| *node != self.env.settings().node_id);
         let Some(node) = other else { return self.ask_own_mqtt(call).await };
         let cluster = self.env.ownership.peers();

@@ -19,7 +19,7 @@ use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use crate::{
     Flaw, Network,
-    resource::{CLUSTER, MQTT_FILTER_PREFIX, Operation, Pattern, ResourceKind},
+    resource::{CLUSTER, MQTT_FILTER_PREFIX, Operation, Pattern, ResourceKind, is_mqtt_name},
 };
 
 /// Stands for all names, all users after `User:`, or all hosts.
@@ -345,12 +345,17 @@ impl OfKind {
         }
     }
 
-    /// The sets of rules that count for a name.
-    fn of_name<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a SortedSet<Rule>> {
-        let literal = [ANY, name].into_iter().filter_map(|name| self.literal.get(name));
+    /// The sets of rules that match a name, each with its own name or prefix.
+    fn of_name<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a SortedSet<Rule>)> {
+        let literal = [ANY, name].into_iter().filter_map(|name| self.literal.get_key_value(name));
         let prefixes = self.lengths.range(..=name.len()).filter_map(|(len, _)| name.get(..*len));
-        literal.chain(prefixes.filter_map(|prefix| self.prefixed.get(prefix)))
+        literal.chain(prefixes.filter_map(|prefix| self.prefixed.get_key_value(prefix)))
     }
+}
+
+/// Whether an Allow with this name or prefix may grant a name that it matches. One for the Kafka topics `mqtt…` grants no MQTT topic.
+fn may_grant(kind: ResourceKind, own_name: &str, name: &str) -> bool {
+    kind != ResourceKind::Topic || own_name == ANY || is_mqtt_name(own_name) == is_mqtt_name(name)
 }
 
 /// All permissions.
@@ -528,8 +533,10 @@ impl Acls {
         };
         let filter =
             AclFilter { kind: Some(kind), name: NameFilter::Matches(name.into()), ..AclFilter::default() };
-        let decides =
-            |acl: &Acl| self.rule(acl).decides(&Requester::new(client), operation) == Some(decision);
+        let decides = |acl: &Acl| {
+            self.rule(acl).decides(&Requester::new(client), operation) == Some(decision)
+                && (decision == Permission::Deny || may_grant(kind, &acl.name, name))
+        };
         self.list(&filter).into_iter().find(decides).map_or(otherwise, Reason::Acl)
     }
 
@@ -556,13 +563,15 @@ impl Acls {
         names: &[impl AsRef<str>],
     ) -> bool {
         let (requester, mut is_allowed, mut is_named) = (Requester::new(client), false, false);
-        for rules in names.iter().flat_map(|name| self.kinds[kind as usize].of_name(name.as_ref())) {
-            is_named = true;
-            for rule in rules {
-                match rule.decides(&requester, operation) {
-                    Some(Permission::Deny) => return false,
-                    Some(Permission::Allow) => is_allowed = true,
-                    None => {}
+        for name in names.iter().map(AsRef::as_ref) {
+            for (own_name, rules) in self.kinds[kind as usize].of_name(name) {
+                is_named = true;
+                for rule in rules {
+                    match rule.decides(&requester, operation) {
+                        Some(Permission::Deny) => return false,
+                        Some(Permission::Allow) => is_allowed |= may_grant(kind, own_name, name),
+                        None => {}
+                    }
                 }
             }
         }
@@ -659,6 +668,21 @@ mod tests {
         ] {
             assert_eq!(may(&acls, operation, topic), expected, "{operation:?} {topic}");
         }
+    }
+
+    #[test]
+    fn a_prefix_of_kafka_topics_grants_no_mqtt_topic_but_denies_it() {
+        let prefixed = |name, permission| acl(Pattern::Prefixed, name, "alice", Operation::Read, permission);
+        for prefix in ["m", "mqtt", "mqtt+"] {
+            let acls = with(&[prefixed(prefix, Permission::Allow)]);
+            assert_eq!(may(&acls, Operation::Read, "mqtt-events"), prefix != "mqtt+");
+            assert!(
+                !may(&acls, Operation::Read, "mqtt:locks/7") && !may(&acls, Operation::Read, "mqtt+:locks/#")
+            );
+        }
+        let own = prefixed("mqtt:", Permission::Allow);
+        assert!(may(&with(std::slice::from_ref(&own)), Operation::Read, "mqtt:locks/7"));
+        assert!(!may(&with(&[own, prefixed("mqtt", Permission::Deny)]), Operation::Read, "mqtt:locks/7"));
     }
 
     #[test]

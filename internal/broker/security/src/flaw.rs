@@ -2,7 +2,7 @@
 
 use std::{fmt, net::IpAddr};
 
-use crate::{MQTT_FILTER_PREFIX, Network, Pattern, subject};
+use crate::{Network, Pattern, is_mqtt_name, subject};
 
 /// The reason why a permission matches no request. Its text also says how to fix that.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -25,8 +25,7 @@ impl Flaw {
     /// Checks the parts of a permission. `topic` is its resource, if that is a topic.
     pub fn find(principal: &str, host: &str, topic: Option<(Pattern, &str)>) -> Option<Self> {
         let has_star = topic.is_some_and(|(pattern, name)| {
-            let is_of_mqtt = name.starts_with("mqtt:") || name.starts_with(MQTT_FILTER_PREFIX);
-            name.contains('*') && (pattern, name) != (Pattern::Literal, "*") && !is_of_mqtt
+            name.contains('*') && (pattern, name) != (Pattern::Literal, "*") && !is_mqtt_name(name)
         });
         let is_unspecified = host.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
         Self::of_principal(principal)

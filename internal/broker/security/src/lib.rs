@@ -39,7 +39,9 @@ pub use password::{PASSWORD_BYTES_MAX, check_password};
 pub use plain::{InvalidPlain, PlainMessage};
 pub use quota::{QuotaChange, QuotaEntity, QuotaKind, Quotas};
 pub use quota_usage::{Bucket, QuotaUsage};
-pub use resource::{CLUSTER, MQTT_FILTER_PREFIX, Operation, Pattern, ResourceKind};
+pub use resource::{
+    CLUSTER, MQTT_FILTER_PREFIX, MQTT_PREFIX, Operation, Pattern, ResourceKind, is_mqtt_name,
+};
 pub use scram::{
     ClientFirst, Credential, Exchange, ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN, Mechanism,
     ScramError, text_salt,
@@ -47,3 +49,4 @@ pub use scram::{
 
 /// The user of clients that do not authenticate.
 pub const ANONYMOUS: &str = "ANONYMOUS";
+pub use subject::is_certificate_subject;

@@ -1,10 +1,16 @@
 //! The operations, resources and patterns of names that permissions refer to.
 
-/// In the name of a topic, this comes before an MQTT filter. A prefix of it that names Kafka topics is also a prefix of
-/// `mqtt:`, so no permission for Kafka topics gains anything through these names.
+/// In the name of a topic, this comes before an MQTT topic.
+pub const MQTT_PREFIX: &str = "mqtt:";
+/// In the name of a topic, this comes before an MQTT filter.
 pub const MQTT_FILTER_PREFIX: &str = "mqtt+:";
 /// The name of the cluster in permissions.
 pub const CLUSTER: &str = "kafka-cluster";
+
+/// Whether the name of a topic stands for MQTT topics. No Kafka topic has such a name.
+pub fn is_mqtt_name(name: &str) -> bool {
+    name.starts_with(MQTT_PREFIX) || name.starts_with(MQTT_FILTER_PREFIX)
+}
 
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum ResourceKind {

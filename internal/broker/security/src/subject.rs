@@ -3,6 +3,11 @@
 /// keytool's keyword for an address of e-mail. Kafka writes its identifier, and the value as DER.
 const EMAIL: (&str, &str) = ("EMAILADDRESS", "1.2.840.113549.1.9.1");
 
+/// Whether a user's name has the form of a certificate's subject. Base64 has not, although it can end with `=`.
+pub fn is_certificate_subject(name: &str) -> bool {
+    !name.ends_with('=') && as_user_name(name).is_some()
+}
+
 /// The subject without spaces around its separators, and with backslashes instead of quotes. `None` if the text is no subject.
 pub(crate) fn as_user_name(subject: &str) -> Option<String> {
     let is_keyword =

@@ -77,12 +77,16 @@ scenario("an administrator gives a new user access, and checks it", async (user)
   assert.equal((await broker.api("permissions?principal=User:shop")).total, 1);
   await user.clicks("Users", "New password for shop");
   await user.fills({ Password: "three", "Password again": "three" });
+  await user.sees("This closes the user's connections");
+  await user.clicks("Keep clients connected, for a rotation");
+  await user.sees("This signs the user out of the console.");
   await user.clicks("Save");
   await user.sees("Password again", false);
   const headers = { Authorization: `Basic ${btoa("shop:three")}` };
   assert.equal((await fetch(`${broker.url}/api/v1/broker`, { headers })).status, 200);
   await user.clicks("Remove shop", "Remove");
   await user.sees("shop Permissions", false);
+  assert.equal((await broker.api("permissions?principal=User:shop")).total, 0);
 });
 
 scenario("quotas are set, changed and removed", async (user) => {

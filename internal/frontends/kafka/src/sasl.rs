@@ -97,9 +97,8 @@ impl Dialogue {
                 }
             }
             Self::Begun(SaslMechanism::OAuthBearer) => {
-                let token = bearer_token(message).and_then(|(token, claimed)| {
-                    tokens?.check(token).filter(|user| claimed.is_none_or(|name| name == user.name))
-                });
+                let token = bearer_token(message)
+                    .and_then(|(token, claimed)| attempt.check_token(tokens?, token, claimed));
                 match token {
                     Some(TokenUser { name, expires_in }) => {
                         Step::Done { user: name, answer: Vec::new(), expires_in: Some(expires_in) }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use ottla_engine::{
     AUDIT,
-    rules::{Client, Operation, ResourceKind},
+    rules::{Client, MQTT_PREFIX, Operation, ResourceKind},
 };
 use ottla_mqtt_protocol::Connect;
 use ottla_network::{Login, Probation, free_handshake_slots};
@@ -14,8 +14,6 @@ use crate::{
     server::{ListenerSecurity, Server},
 };
 
-/// Permissions name MQTT topics with this prefix.
-const PREFIX: &str = "mqtt:";
 /// How many of a name's levels are tried as [`USER_LEVEL`].
 const USER_LEVELS_MAX: usize = 4;
 
@@ -88,12 +86,12 @@ impl Server {
         let mut names = vec![topic.to_owned()];
         // A literal `{user}` in a topic must not match the placeholder.
         let plain = name.replace(USER_LEVEL, "{user\0}");
-        names.push(format!("{PREFIX}{plain}"));
+        names.push(format!("{MQTT_PREFIX}{plain}"));
         let mut start = 0;
         for level in plain.split('/') {
             if level == client.user() && !matches!(level, "+" | "#") && names.len() < 2 + USER_LEVELS_MAX {
                 names.push(format!(
-                    "{PREFIX}{}{USER_LEVEL}{}",
+                    "{MQTT_PREFIX}{}{USER_LEVEL}{}",
                     &plain[..start],
                     &plain[start + level.len()..]
                 ));
@@ -109,7 +107,7 @@ impl Server {
 fn audit(is_allowed: bool, client: &Identity, operation: &str, name: &str) -> bool {
     if !is_allowed {
         let (user, name) =
-            (&client.principal, format!("{PREFIX}{}", &name[..name.floor_char_boundary(1000)]));
+            (&client.principal, format!("{MQTT_PREFIX}{}", &name[..name.floor_char_boundary(1000)]));
         tracing::info!(target: AUDIT, ?user, peer = &*client.host, operation, resource = "TOPIC", ?name, "denied");
     }
     is_allowed

@@ -18,6 +18,7 @@
 //! | `hub` | sessions, subscriptions and queues in memory, without I/O |
 //! | `index`, `indexer` | a temporary database with the retained messages and the disconnected sessions |
 //! | `parking` | moves sessions between the hub and the index |
+//! | `removed_users` | ends the sessions of removed users |
 //! | `downtime` | how long the stored sessions have been absent, if the clock may be wrong |
 //! | `journal` | saves hub and index in a compacted topic, and restores them |
 //! | `format`, `session_format` | the journal's records |
@@ -53,6 +54,7 @@ mod permissions;
 mod record;
 mod refill;
 mod refused;
+mod removed_users;
 mod route_history;
 mod routes;
 mod run;

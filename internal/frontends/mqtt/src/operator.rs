@@ -52,7 +52,10 @@ impl Server {
                     OperatorCall::Retained(filter, paging) => {
                         self.list_retained(filter, cursor(&paging)?, paging.limit).await
                     }
+                    OperatorCall::EndRemovedSessions => self.end_removed_sessions().await.map(|()| json!({})),
                     OperatorCall::DisconnectUser(_)
+                    | OperatorCall::EndLogins(_)
+                    | OperatorCall::RemoveUser(_)
                     | OperatorCall::MqttRoutes
                     | OperatorCall::Queues
                     | OperatorCall::Conditions

@@ -107,7 +107,7 @@ impl Server {
         Ok(!due.is_empty())
     }
 
-    fn unpark(
+    pub(crate) fn unpark(
         &self,
         index: &mut IndexGuard<'_>,
         parked: &ParkedSession,

@@ -172,6 +172,14 @@ impl Server {
             }
         });
         tokio::select! {
+            biased;
+            ended = self.end_removed_sessions() => if let Err(error) = ended {
+                self.broker().failures().failed("ending MQTT sessions", &error);
+            },
+            _ = stopping.wait_for(|stop| *stop) => {}
+            _ = tasks.join_next() => return Ok(()),
+        }
+        tokio::select! {
             () = self.serve_clients(incoming) => drop(stop),
             _ = tasks.join_next() => return Ok(()),
         }

@@ -69,6 +69,10 @@ impl ConfiguredUsers {
         self.find(listener, user)?.scram.iter().find(|it| it.mechanism == mechanism).cloned()
     }
 
+    pub(crate) fn has(&self, user: &str) -> bool {
+        self.0.keys().any(|(_, name)| name == user)
+    }
+
     fn find(&self, listener: &str, user: &str) -> Option<&Credentials> {
         self.0.get(&(listener.to_lowercase(), user.into()))
     }

@@ -15,7 +15,7 @@ use std::{
 };
 
 use ottla_engine::{
-    AUDIT, Broker,
+    ADMIN, AUDIT, Broker,
     rules::{Credential, Mechanism},
 };
 use ottla_lean::{boxed, task::spawn_blocking};
@@ -27,6 +27,7 @@ use crate::{
     causes::FAILED_LOGINS,
     configured_users::{ConfiguredUser, ConfiguredUsers, is_stored},
     probation::site,
+    tokens::{TokenCheck, TokenUser},
     turns::{Login, Turn, Turns},
 };
 
@@ -88,6 +89,22 @@ impl Passwords {
         Attempt { passwords: self, peer, login, client_id: "", failure_delay, turn, is_repeated }
     }
 
+    /// The user of a token. Whoever controls a name at the identity provider must not get the rights of a user with a password.
+    ///
+    /// # Errors
+    /// Why the token is refused. The text contains nothing of the token.
+    pub fn check_token(&self, tokens: &dyn TokenCheck, token: &str) -> Result<TokenUser, String> {
+        let user = tokens.check(token)?;
+        // `admin` stays a super user after its removal.
+        let is_taken = user.name == ADMIN
+            || is_stored(&self.broker, &user.name)
+            || self.configured.get().is_some_and(|it| it.has(&user.name));
+        if is_taken && !tokens.shares_names() {
+            return Err("its name belongs to a user with a password: see sasl.oauthbearer.user.prefix".into());
+        }
+        Ok(user)
+    }
+
     pub fn hash(&self, user: &str, password: &[u8]) -> PasswordHash {
         self.hash_with(user, password, &self.broker.security().password_credential(user))
     }
@@ -115,6 +132,25 @@ impl<'a> Attempt<'a> {
     pub async fn take_turn(&self, user: &str) {
         let turn = self.passwords.turns.take(self.peer.ip(), self.login, Some((user, self.client_id))).await;
         *self.turn.lock() = Some(turn);
+    }
+
+    /// Like [`Passwords::check_token`], but it logs the reason for a refusal. `claimed` is the user that the client has named.
+    pub fn check_token(
+        &self,
+        tokens: &dyn TokenCheck,
+        token: &str,
+        claimed: Option<&str>,
+    ) -> Option<TokenUser> {
+        let checked = self.passwords.check_token(tokens, token).and_then(|user| match claimed {
+            Some(name) if name != user.name => Err("the client has named another user than its token".into()),
+            _ => Ok(user),
+        });
+        let log = |why: &String| {
+            let why = format_args!("the client is {}, and the token is refused: {why}", self.peer);
+            // No condition: the end of the attempt raises it.
+            self.passwords.broker.notices().failed("authentication with a token", &why);
+        };
+        checked.inspect_err(log).ok()
     }
 
     /// Whether a stored user has this password.

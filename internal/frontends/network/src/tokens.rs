@@ -12,16 +12,17 @@ pub struct TokenUser {
 
 /// Checks tokens of identity providers.
 pub trait TokenCheck: fmt::Debug + Send + Sync {
-    /// The user of a valid token. `None` if the token is invalid.
-    fn check(&self, token: &str) -> Option<TokenUser>;
+    /// The user of a valid token. [`Passwords::check_token`](crate::Passwords::check_token) decides whether it may log in.
+    ///
+    /// # Errors
+    /// Why the token is invalid. The text contains nothing of the token.
+    fn check(&self, token: &str) -> Result<TokenUser, String>;
+
+    /// Whether the operator has said that a token and a password with the same name belong to the same user.
+    fn shares_names(&self) -> bool;
 
     /// Whether it has keys of the identity provider. Without them, it refuses valid tokens too.
     fn has_keys(&self) -> bool {
         true
-    }
-
-    /// Why a token is invalid. The text contains nothing of the token.
-    fn refusal(&self, _token: &str) -> Option<String> {
-        None
     }
 }

@@ -101,11 +101,12 @@ pub use queues::{
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use schemas::{SCHEMA_IDS_SKIPPED, SchemaChange, SchemaKey, SchemaRow, SchemaStore};
 pub use security::{
-    AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow,
+    ADMIN, AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore,
+    UserRow,
 };
 pub use settings::{
-    NOTE_SETTING, SettingStore, SettingsOwner, StoredSettings, is_note, note_owner, settings_from_text,
-    settings_to_text,
+    ADMIN_NOTE, NOTE_SETTING, PERMISSIONS_NOTE, SESSIONS_NOTE, SettingStore, SettingsOwner, StoredSettings,
+    is_note, note_owner, settings_from_text, settings_to_text,
 };
 pub use state_error::StateStoreError;
 pub use storage::{DataDir, Storage, StorageError};

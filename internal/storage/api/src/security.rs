@@ -4,6 +4,9 @@ use async_trait::async_trait;
 
 use crate::StateStoreError;
 
+/// The first super user.
+pub const ADMIN: &str = "admin";
+
 /// A password of a user, as the keys that follow from it (SCRAM).
 #[derive(Clone, Eq, PartialEq)]
 pub struct UserRow {
@@ -43,6 +46,13 @@ pub struct AclRow {
     pub operation: String,
     /// `ALLOW` or `DENY`.
     pub permission: String,
+}
+
+impl AclRow {
+    /// Whether it is a permission, and not a prohibition.
+    pub fn allows(&self) -> bool {
+        self.permission == "ALLOW"
+    }
 }
 
 /// Whom a quota is for. At least one part is given. The inner `None` stands for the default of this part.

@@ -30,6 +30,13 @@ const NOTE_PREFIX: &str = "__route_owner false # ";
 /// The setting that has the text of a note.
 pub const NOTE_SETTING: &str = "text";
 
+/// The note that exists once the data has had the user `admin`.
+pub const ADMIN_NOTE: &str = "admin.created";
+/// The note with a JSON array of the removed users who have lost only their passwords so far.
+pub const PERMISSIONS_NOTE: &str = "removed.users";
+/// The note with a JSON array of the removed users who may still have MQTT sessions.
+pub const SESSIONS_NOTE: &str = "removed.users.mqtt";
+
 pub fn note_owner(name: &str) -> SettingsOwner {
     SettingsOwner::Group(format!("{NOTE_PREFIX}{name}"))
 }

@@ -5,6 +5,8 @@
 
 use crate::meta::Lost;
 
+const NO_TLS: &str = "server does not support TLS";
+
 /// Whether each later attempt will fail too, until an operator acts.
 pub fn is_permanent(lost: &Lost) -> bool {
     mentions(
@@ -15,6 +17,7 @@ pub fn is_permanent(lost: &Lost) -> bool {
             "does not exist",
             "permission denied for",
             "Ottla needs",
+            NO_TLS,
         ],
     )
 }
@@ -30,6 +33,10 @@ pub(crate) fn is_unreachable(lost: &Lost) -> bool {
 
 pub(crate) fn is_about_password(lost: &Lost) -> bool {
     lost.0.contains("password")
+}
+
+pub(crate) fn lacks_tls(lost: &Lost) -> bool {
+    lost.0.contains(NO_TLS)
 }
 
 fn mentions(lost: &Lost, phrases: &[&str]) -> bool {

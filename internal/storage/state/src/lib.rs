@@ -10,9 +10,9 @@ mod topic_list;
 pub use self::{
     database::{
         AdoptedState, AdoptingDb, CommittedPages, DiskReserve, FRAME, FRAME_HEADER, FoundTopics,
-        GroupOffsets, GroupPart, HEADER, PAGE, PLACEHOLDER, ReadOnlyStateDb, StateCopy, StateDb, StateError,
-        StateProblem, Trailer, TransactionPart, check_database, checksum, edit, handle_bus_errors,
-        move_to_repeat, number, unusable, write_topic_list,
+        GroupOffsets, GroupPart, HEADER, LaterSecurity, PAGE, PLACEHOLDER, ReadOnlyStateDb, StateCopy,
+        StateDb, StateError, StateProblem, Trailer, TransactionPart, check_database, checksum, edit,
+        handle_bus_errors, move_to_repeat, number, unusable, write_topic_list,
     },
     salvage::{FoundLogs, Salvage},
     topic_list::{Facts, NEW_TOPIC_LIST, TOPIC_LIST, TopicList, read_topic_list},

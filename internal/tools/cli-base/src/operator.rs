@@ -1,6 +1,6 @@
 //! Sends the calls that only Ottla's broker knows. `ottla_engine::operator` defines their JSON.
 
-use ottla_client::Admin;
+use ottla_client::{Admin, ErrorKind};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -25,6 +25,20 @@ pub async fn call<T: DeserializeOwned>(admin: &Admin, broker: i32, call: &Value)
     let answer = answer
         .ok_or_else(|| Failure::other("this command needs a broker of Ottla that is newer than 0.2.0"))?;
     read(&answer)
+}
+
+/// Sends a call that any broker can answer. `None` if the broker is too old for the call, or is of Kafka.
+///
+/// It asks the broker that the command is connected to, because the command's password may have just changed.
+pub async fn call_any<T: DeserializeOwned>(admin: &Admin, call: &Value) -> Result<Option<T>> {
+    let answer = match admin.operate(admin.usual_broker().await?, call.to_string().into()).await {
+        Err(error) if error.kind() == ErrorKind::UnsupportedVersion => None,
+        answer => answer?,
+    };
+    match answer.as_deref().map(read) {
+        Some(Err(failure)) if failure.exit == Exit::Usage => Ok(None),
+        answer => answer.transpose(),
+    }
 }
 
 /// The brokers' figures for a queue. `None` if they are of Kafka, or of an Ottla before 0.4.0.

@@ -13,7 +13,7 @@ use ottla_client::{
 };
 use ottla_lean::LeanSort;
 use ottla_security::{CLUSTER, Flaw};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     client_config::{ClientConfig, ClientKind},
@@ -45,17 +45,20 @@ pub struct Flags {
 // A password is never an argument, because other users of the machine could see it.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Add a user, or change a password. Asks for the password, or reads the first line of the standard input
+    /// Add a user, or change a password and close the user's connections. Asks for the password, or reads the first line of the standard input
     Add {
         /// The name of the user
         name: String,
+        /// Keep the connections that have logged in with the old password
+        #[arg(long)]
+        rotate: bool,
         /// These need a running broker.
         #[command(flatten)]
         program: ProgramFlags,
     },
     /// List the users, and the mechanisms with which they can authenticate
     List,
-    /// Close the connections of a user, for example after a change of password. Only for Ottla
+    /// Close the connections of a user, for example at the end of a rotation. Only for Ottla
     Disconnect {
         /// The name of the user
         name: String,
@@ -67,7 +70,7 @@ pub enum Command {
         #[command(flatten)]
         consent: terminal::Consent,
     },
-    /// Remove a user's passwords. Ottla closes the user's connections. Its permissions stay, so use `lock` if it has a certificate or a token
+    /// Remove a user with its passwords, connections, MQTT sessions and Allow permissions. Use `lock` if it has a certificate or a token
     Remove {
         /// The name of the user
         name: String,
@@ -126,6 +129,12 @@ struct Closed {
     connections: usize,
 }
 
+/// A broker's answer to `end_logins`.
+#[derive(serde::Deserialize)]
+struct Ended {
+    older_broker: Option<i32>,
+}
+
 impl Outcome {
     /// The text to print.
     pub fn render(self, format: Format) -> String {
@@ -177,9 +186,9 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
     let admin = &context.admin().await?;
     let users = admin.list_users().await?;
     let outcome = match command {
-        Command::Add { name, program } => {
+        Command::Add { name, rotate, program } => {
             let exists = users.iter().any(|it| it.name == name);
-            return add(name, exists, program, admin, context).await;
+            return add(name, exists, rotate, program, admin, context).await;
         }
         Command::List => {
             let users = users.into_iter().map(|user| {
@@ -215,9 +224,15 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
                 Failure::new(Exit::NotFound, format!("there is no user {name}"))
                     .hint(hint.unwrap_or_else(|| "`ottla user list` lists the users.".into()))
             })?;
-            consent.ask(&format!("Remove all passwords of {name}?"))?;
-            for mechanism in user.credentials.iter().filter_map(|it| it.mechanism) {
-                apply(admin, UserChange::delete_password(&name, mechanism)).await?;
+            consent.ask(&format!("Remove {name} with its permissions and MQTT sessions?"))?;
+            if operator::call_any::<Value>(admin, &json!({ "remove_user": name })).await?.is_none() {
+                for mechanism in user.credentials.iter().filter_map(|it| it.mechanism) {
+                    apply(admin, UserChange::delete_password(&name, mechanism)).await?;
+                }
+                terminal::note(
+                    "warning: the broker is Kafka or an older Ottla, so it has removed only the passwords. \
+                     `ottla acl remove` removes the permissions.",
+                );
             }
             Outcome::Removed(name)
         }
@@ -232,7 +247,27 @@ async fn disconnect(name: &str, admin: &Admin, context: &Context) -> Result<Opti
         let answer = context.check(operator::call::<Closed>(admin, broker, &call).await);
         count += answer.map_or(0, |answer| answer.connections);
     }
+    // This also reaches a broker that is out of touch, and so was not asked.
+    context.check(operator::call_any::<Ended>(admin, &json!({ "end_logins": name })).await);
     Ok((context.exit() == Exit::Success).then_some(count))
+}
+
+/// Closes the connections of a user who has just got a new password.
+pub(crate) async fn end_old_logins(admin: &Admin, name: &str) -> Result {
+    let ended = operator::call_any::<Ended>(admin, &json!({ "end_logins": name })).await;
+    let within = |failure: Failure| failure.within(&format!("{name} has its new password"));
+    match ended.map_err(within)? {
+        Some(Ended { older_broker: None }) => {}
+        Some(Ended { older_broker: Some(broker) }) => {
+            let failure =
+                Failure::other(format!("broker {broker} is older, and keeps the user's connections"));
+            return Err(within(failure).hint("`ottla user disconnect` closes them."));
+        }
+        None => terminal::note(&format!(
+            "warning: the broker is Kafka or an older Ottla, so the connections of {name} stay open."
+        )),
+    }
+    Ok(())
 }
 
 /// Adds a Deny for each kind of resource. Unlike the removal of ACLs, that also overrules those for all users.
@@ -263,7 +298,14 @@ async fn deny_everything(name: &str, consent: terminal::Consent, admin: &Admin) 
     Ok(admin.create_acls(acls).await?.into_iter().try_for_each(|(_, it)| it)?)
 }
 
-async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, context: &Context) -> Result {
+async fn add(
+    name: String,
+    exists: bool,
+    rotate: bool,
+    flags: ProgramFlags,
+    admin: &Admin,
+    context: &Context,
+) -> Result {
     let ProgramFlags { client_config, ask_password, topic: topics, group: groups, consent } = flags;
     let grant = (!topics.is_empty()).then(|| Grant::new(&name, client_config, topics, groups)).transpose()?;
     let acls = grant.as_ref().map(Grant::acls).transpose()?;
@@ -288,6 +330,10 @@ async fn add(name: String, exists: bool, flags: ProgramFlags, admin: &Admin, con
         password::generate().map_err(Failure::other)?
     };
     set_password(admin, &name, &password, &MECHANISMS.map(|it| it.0)).await?;
+    if exists && !rotate {
+        // A failure must not keep the command from printing a generated password.
+        context.check(end_old_logins(admin, &name).await);
+    }
     if client_config == Some(ClientKind::Librdkafka) && password.trim_matches(' ') != password {
         terminal::note(
             "warning: the password begins or ends with a space, which programs drop when they read this file. \

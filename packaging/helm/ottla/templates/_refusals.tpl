@@ -16,6 +16,7 @@
   {{- with .Values.backup }}{{ include "ottla.bucketRefusals" (list "backup" .) }}{{ end -}}
   {{- include "ottla.listenerRefusals" .Values -}}
   {{- include "ottla.settingRefusals" .Values -}}
+  {{- if not .Values.allowClearText }}{{ include "ottla.clearTextRefusals" .Values }}{{ end -}}
 {{- end -}}
 
 {{- define "ottla.storageRefusals" -}}
@@ -64,6 +65,21 @@
   {{- $isExposed := or .external.host (and .mqtt.enabled (ne .mqtt.service.type "ClusterIP")) -}}
   {{- if and $isExposed (not .adminPasswordSecret.name) (not .exposeWithoutPassword) -}}
     {{- fail "clients outside Kubernetes would need no password; set adminPasswordSecret.name, or exposeWithoutPassword=true" -}}
+  {{- end -}}
+{{- end -}}
+
+{{/* The chart asks instead of turning TLS on. It cannot always tell an upgrade, which must lock no client out, from an installation. */}}
+{{- define "ottla.clearTextRefusals" -}}
+  {{- $given := dict -}}
+  {{- include "ottla.flatten" (list "" .settings $given) -}}
+  {{- $hasSasl := get $given "listener.security.protocol.map" | toString | upper | contains "SASL" -}}
+  {{- /* With an authorizer, MQTT takes passwords on every listener. */ -}}
+  {{- $hasPasswords := or .adminPasswordSecret.name $hasSasl (and .mqtt.enabled (get $given "authorizer.class.name")) -}}
+  {{- if and $hasPasswords (not .tlsSecret.name) -}}
+    {{- fail "passwords would cross the network in clear text; set tlsSecret.name, or allowClearText=true to keep clients without TLS" -}}
+  {{- end -}}
+  {{- if and .tlsSecret.name (not (or .adminPasswordSecret.name .http.requireTls (get $given "http.security"))) -}}
+    {{- fail "the console, the metrics and the registry would also answer without TLS; set http.requireTls=true, or allowClearText=true to keep clients that use http://" -}}
   {{- end -}}
 {{- end -}}
 

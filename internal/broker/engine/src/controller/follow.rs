@@ -81,10 +81,13 @@ impl Controller {
         let cluster = self.env.ownership.peers();
         let (current, seen) = (cluster.versions().await?, *self.env.ownership.followed.lock());
         let is_new_incarnation = current.incarnation != seen.incarnation;
+        let mut has_disconnections = false;
         if is_new_incarnation || current.settings != seen.settings {
             self.reload_settings().await?;
+            has_disconnections = self.security.has_missed(&self.env.live_settings.disconnections.read());
         }
-        if is_new_incarnation || current.security != seen.security {
+        // A disconnection can be newer than `current`, and its client must not get in again with the old password.
+        if is_new_incarnation || current.security != seen.security || has_disconnections {
             let store = self.env.storage.security();
             let changes =
                 if is_new_incarnation { None } else { store.security_changes(seen.security).await? };
@@ -95,6 +98,9 @@ impl Controller {
             // A broker that cannot read the rows would go on with permissions that were taken away.
             let removed = removed.inspect_err(|error| cluster.fail(&error.to_string()))?;
             self.security.disconnect_users(&removed);
+            if has_disconnections {
+                self.security.adopt_disconnections(&self.env.live_settings.disconnections.read());
+            }
             self.catalog.announce_topic_change();
             self.security.report_followed_security().await?;
         }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use ottla_lean::boxed;
 use ottla_security::{Acl, AclFilter, QuotaChange};
+use ottla_storage::StateStoreError;
 
 use super::Controller;
-use crate::{SECURITY_TEXT_MAX, SecurityError, UserChange};
+use crate::{SECURITY_TEXT_MAX, SecurityError, UserChange, metrics::Connection};
 
 impl Controller {
     /// Adds permissions, and confirms those that exist. The change completes even if the caller is dropped.
@@ -53,6 +54,30 @@ impl Controller {
         }
         check_lengths(changes.iter().map(|(name, _)| name))?;
         self.change(async move |this| this.security.alter_users(changes).await).await?
+    }
+
+    /// Removes a user's passwords and Allows. Returns `false` if there is no such user.
+    #[boxed]
+    pub(crate) async fn remove_user(self: &Arc<Self>, user: String) -> Result<bool, SecurityError> {
+        self.change(async move |this| this.security.remove_user(&user).await).await?
+    }
+
+    /// Removes the rights of the users in [`note_offline_removal`](crate::note_offline_removal). Call it before clients connect.
+    ///
+    /// # Errors
+    /// See [`SecurityError`]. Then the next call does the rest.
+    #[boxed]
+    pub async fn finish_offline_removals(self: &Arc<Self>) -> Result<(), SecurityError> {
+        self.change(async |this| this.security.finish_offline_removals().await).await?
+    }
+
+    #[boxed]
+    pub(crate) async fn end_logins(
+        self: &Arc<Self>,
+        user: String,
+        spared: Option<Arc<Connection>>,
+    ) -> Result<(), StateStoreError> {
+        self.change(async move |this| this.security.end_logins(&user, spared.as_ref()).await).await?
     }
 
     /// Changes quotas. The values must be valid. The change completes even if the caller is dropped.

@@ -204,6 +204,7 @@ impl Controller {
         let own = &self.env.live_settings;
         let stored = LiveSettings::load(&*self.env.storage, own.configured.clone()).await?;
         *own.route_owners.write() = stored.route_owners.into_inner();
+        *own.disconnections.write() = stored.disconnections.into_inner();
         *own.groups.write() = std::mem::take(&mut stored.groups.write());
         *own.client_metrics.write() = stored.client_metrics.into_inner();
         *own.configurations.write() = stored.configurations.into_inner();

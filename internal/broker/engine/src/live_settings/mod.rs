@@ -2,6 +2,7 @@
 //! [controller](crate::Controller) changes them while the broker runs.
 
 mod causes;
+mod disconnections;
 mod route_owners;
 
 use std::sync::{
@@ -11,15 +12,16 @@ use std::sync::{
 
 use ottla_lean::SortedMap;
 use ottla_storage::{
-    SettingsOwner, StateStoreError, Storage, TimeJudge,
+    NOTE_SETTING, SettingsOwner, StateStoreError, Storage, TimeJudge,
     conditions::{Case, Named},
-    is_note,
+    is_note, note_owner,
 };
 use parking_lot::RwLock;
 
 pub use self::route_owners::RouteOwner;
 pub(crate) use self::{
     causes::{CLEANUP_POLICIES_DIFFER, IGNORED_SETTINGS},
+    disconnections::Disconnections,
     route_owners::RouteKey,
 };
 use crate::settings::{
@@ -42,6 +44,7 @@ pub struct LiveSettings {
     pub(crate) groups: OwnSettingsOfGroups,
     pub(crate) client_metrics: RwLock<SortedMap<Arc<str>, ClientMetricsSettings>>,
     pub(crate) route_owners: RwLock<SortedMap<RouteKey, RouteOwner>>,
+    pub(crate) disconnections: RwLock<Disconnections>,
     /// Rises with each change to the settings of the broker or of a group.
     pub(crate) version: AtomicU64,
 }
@@ -56,7 +59,10 @@ impl LiveSettings {
         let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
         let (mut groups, mut client_metrics) = (SortedMap::new(), SortedMap::new());
         let (mut route_owners, mut ignored) = (SortedMap::new(), Vec::new());
-        for (owner, stored) in storage.settings().load_settings().await? {
+        let all = storage.settings().load_settings().await?;
+        let note = all.get(&note_owner(Disconnections::NOTE)).and_then(|it| it.get(NOTE_SETTING));
+        let disconnections = Disconnections::read(note.map(String::as_str));
+        for (owner, stored) in all {
             let refused = match &owner {
                 _ if is_note(&owner) => continue,
                 SettingsOwner::AllBrokers => broker.add_stored(Brokers::All, &stored),
@@ -98,6 +104,7 @@ impl LiveSettings {
             groups: Arc::new(RwLock::new(groups)),
             client_metrics: RwLock::new(client_metrics),
             route_owners: RwLock::new(route_owners),
+            disconnections: RwLock::new(disconnections),
             version: AtomicU64::new(0),
         })
     }

@@ -66,8 +66,9 @@ impl Connections {
     }
 
     /// Tells the connections of these users to close, and those that are logging in as one of them. Returns how many.
-    pub(crate) fn revoke(&self, users: &SortedSet<Box<str>>) -> usize {
+    pub(crate) fn revoke(&self, users: &SortedSet<Box<str>>, spared: Option<&Arc<Connection>>) -> usize {
         let mut revoked = self.all();
+        revoked.retain(|connection| spared.is_none_or(|it| !Arc::ptr_eq(it, connection)));
         revoked.retain(|connection| {
             let names = connection.names.lock();
             names.user.iter().chain(&names.claimed_user).any(|user| users.contains(user))

@@ -36,6 +36,8 @@ pub(crate) const CATCH_UP: &str = "catch up";
 pub(crate) const AWAITS_GROUPS: &str = "awaits groups";
 /// The same for `errors.deadletterqueue.source.topics`, which release 0.6 lacks.
 pub(crate) const PROTECTS_LETTERS: &str = "protects letters";
+/// The same for the note of disconnected users, which release 0.6 ignores.
+pub(crate) const ENDS_LOGINS: &str = "ends logins";
 
 /// The data directory or the bucket.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use ottla_registry::{Action, Caller};
-use ottla_security::{CLUSTER, Client, Operation, ResourceKind};
+use ottla_security::{CLUSTER, Client, Operation, ResourceKind, is_mqtt_name};
 
 use crate::{AUDIT, Security};
 
@@ -62,5 +62,6 @@ fn permission(action: Action, subject: &str) -> (Operation, ResourceKind, &str) 
         return (operation, ResourceKind::Cluster, CLUSTER);
     }
     let topic = ["-key", "-value"].iter().find_map(|suffix| subject.strip_suffix(suffix));
-    (operation, ResourceKind::Topic, topic.unwrap_or(subject))
+    // A permission for MQTT topics grants no subject. Only one for all topics covers such a name.
+    (operation, ResourceKind::Topic, if is_mqtt_name(subject) { "*" } else { topic.unwrap_or(subject) })
 }

@@ -2,25 +2,13 @@
 
 use ottla_storage::conditions::{Cause, Command, Severity};
 
-const SECURE_OR_FORGET: &str = "Restart the broker with the configuration that requires authentication. If the data needs no \
-                                protection, start it once with --set secured.data=forget.";
-
 pub(super) static SECURED_DATA_OPEN: Cause = Cause {
     code: "secured-data-open",
     severity: Severity::Warning,
     what: "The broker serves secured data without authentication.",
     why: "Everyone who can connect may be able to read all records, and to change the password of any user.",
-    fix: SECURE_OR_FORGET,
-    command: None,
-    ends_after: None,
-};
-
-pub(super) static USERS_UNUSED: Cause = Cause {
-    code: "users-unused",
-    severity: Severity::Note,
-    what: "The data has users, but no listener requires authentication.",
-    why: "The users come from an import or an older version, so the broker cannot tell whether the data was secured.",
-    fix: SECURE_OR_FORGET,
+    fix: "Restart the broker with the configuration that requires authentication. If the data needs no protection, start it \
+          once with --set secured.data=forget.",
     command: None,
     ends_after: None,
 };

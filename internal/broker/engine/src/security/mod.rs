@@ -6,6 +6,7 @@ pub mod acl_rows;
 mod acls;
 mod causes;
 mod quotas;
+mod removals;
 mod reports;
 mod users;
 
@@ -13,7 +14,7 @@ use std::{
     collections::HashSet,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU8},
+        atomic::{AtomicBool, AtomicU8, AtomicUsize},
     },
 };
 
@@ -24,11 +25,14 @@ use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
 
 use self::acl_rows::invalid_row;
-pub use self::users::{USERS_MAX, UserChange, credentials, user_row};
+pub use self::{
+    removals::{forget_mqtt_user, has_had_admin, note_admin, note_offline_removal, removed_mqtt_users},
+    users::{USERS_MAX, UserChange, credentials, user_row},
+};
 use crate::{Catalog, Env, settings::BrokerSettings};
 
 /// The user that [`ADMIN_PASSWORD`] creates.
-pub const ADMIN: &str = "admin";
+pub const ADMIN: &str = ottla_storage::ADMIN;
 /// The setting with the first password of that user.
 pub const ADMIN_PASSWORD: &str = "admin.password";
 /// The maximum length of each text of a permission, and of a user's name, in bytes.
@@ -61,6 +65,8 @@ pub struct Security {
     secret: Vec<u8>,
     decoys: RwLock<Decoys>,
     quotas: ClientQuotas,
+    /// How many of a cluster's disconnections this broker has carried out.
+    disconnections_seen: AtomicUsize,
 }
 
 /// The quotas, and how much of them was used.
@@ -100,6 +106,7 @@ impl Security {
             secret,
             decoys: RwLock::default(),
             quotas: ClientQuotas::default(),
+            disconnections_seen: AtomicUsize::new(env.live_settings.disconnections.read().count),
         };
         security.replace(storage.security().load_security().await?)?;
         security.report_acls();

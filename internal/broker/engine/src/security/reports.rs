@@ -3,8 +3,8 @@
 use ottla_storage::{AccessMark, IfMarked, StateStoreError, conditions::Case};
 
 use super::{
-    ADMIN, ADMIN_PASSWORD, Openness, Security,
-    causes::{ACL_NEVER_MATCHES, SECURED_DATA_OPEN, USERS_UNUSED},
+    Openness, Security,
+    causes::{ACL_NEVER_MATCHES, SECURED_DATA_OPEN},
 };
 
 /// Each change of permissions describes at most so many flaws again.
@@ -45,26 +45,15 @@ impl Security {
         }
     }
 
-    pub(super) fn report_openness(&self) {
+    fn report_openness(&self) {
         let Openness::Open(mark) = self.openness.read().clone() else { return };
-        let has_acls = !self.acls.read().is_empty();
-        let users = self.users.read();
-        // An open broker can have this user for its console.
-        let is_admin_configured = self.env.settings().given(ADMIN_PASSWORD).is_some();
-        let (evidence, has_unused_users) = match mark {
-            Some(AccessMark::Secured { .. }) => (Some("the data is marked as secured"), false),
-            Some(AccessMark::Open) => (None, false),
-            None if self.checks_permissions() => (None, false),
-            None if has_acls => {
-                (Some("the data has permissions (ACLs), which the broker does not check"), false)
+        let evidence = match mark {
+            Some(AccessMark::Secured { .. }) => Some("the data is marked as secured"),
+            None if !self.checks_permissions() && !self.acls.read().is_empty() => {
+                Some("the data has permissions (ACLs), which the broker does not check")
             }
-            None if is_admin_configured => (None, false),
-            None if users.contains_key(ADMIN) => (Some("the data has the user admin"), false),
-            None => (None, !users.is_empty()),
+            _ => None,
         };
         self.env.conditions.set(&SECURED_DATA_OPEN, Vec::from_iter(evidence.map(|it| Case::of_broker(&it))));
-        self.env
-            .conditions
-            .set(&USERS_UNUSED, Vec::from_iter(has_unused_users.then(|| Case::of_broker(&""))));
     }
 }

@@ -1,11 +1,17 @@
 //! Looks up and changes the passwords of users.
 
+use std::sync::{Arc, atomic::Ordering};
+
 use ottla_lean::{LeanSort, SortedSet};
 use ottla_security::{Credential, Decoys, ITERATIONS_DEFAULT, Mechanism, text_salt};
-use ottla_storage::{Random, SecurityChange, UserRow};
+use ottla_storage::{Random, SecurityChange, StateStoreError, UserRow};
 
 use super::{Security, SecurityError, Users};
-use crate::{metrics::ClientNames, settings::ENTRY_BYTES};
+use crate::{
+    live_settings::Disconnections,
+    metrics::{ClientNames, Connection},
+    settings::ENTRY_BYTES,
+};
 
 /// The maximum number of passwords. They are all in memory.
 pub const USERS_MAX: usize = 100_000;
@@ -62,9 +68,48 @@ impl Security {
 
     /// Ends the connections of these users to this broker, in every protocol. Returns how many there were.
     pub fn disconnect_users(&self, users: &[String]) -> usize {
+        self.revoke(users, None)
+    }
+
+    /// Ends the user's connections to this broker, except `spared`. The other brokers end theirs when they catch up.
+    pub(crate) async fn end_logins(
+        &self,
+        user: &str,
+        spared: Option<&Arc<Connection>>,
+    ) -> Result<(), StateStoreError> {
+        self.revoke(&[user.into()], spared);
+        if !self.env.storage.capabilities().moves_shards {
+            return Ok(());
+        }
+        let mut count = 0;
+        let add = |note: Option<&str>| {
+            let mut list = Disconnections::read(note);
+            self.adopt_disconnections(&list);
+            list.add(&ClientNames::cut(user).unwrap_or_default());
+            count = list.count;
+            serde_json::to_string(&list).ok()
+        };
+        self.env.notebook.notes.update(Disconnections::NOTE, add).await?;
+        self.disconnections_seen.store(count, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn has_missed(&self, list: &Disconnections) -> bool {
+        list.count != self.disconnections_seen.load(Ordering::Relaxed)
+    }
+
+    /// Disconnects the users that other brokers have listed. If the list has lost some of them, it disconnects all who have a password.
+    pub(crate) fn adopt_disconnections(&self, list: &Disconnections) {
+        let missed = list.since(self.disconnections_seen.swap(list.count, Ordering::Relaxed));
+        let users = missed.map_or_else(|| self.users.read().keys().cloned().collect(), <[_]>::to_vec);
+        self.disconnect_users(&users);
+    }
+
+    /// Like [`disconnect_users`](Self::disconnect_users), but `spared` stays open.
+    pub(crate) fn revoke(&self, users: &[String], spared: Option<&Arc<Connection>>) -> usize {
         let users = SortedSet::from_iter(users.iter().filter_map(|user| ClientNames::cut(user)));
         let lists = [&self.env.metrics.connections, &self.env.metrics.http_requests];
-        if users.is_empty() { 0 } else { lists.into_iter().map(|list| list.revoke(&users)).sum() }
+        if users.is_empty() { 0 } else { lists.into_iter().map(|list| list.revoke(&users, spared)).sum() }
     }
 
     pub(crate) async fn alter_users(&self, changes: Vec<(String, UserChange)>) -> Result<(), SecurityError> {
@@ -79,7 +124,6 @@ impl Security {
         };
         self.env.storage.security().change_security(changes.iter().map(row).collect()).await?;
         let removed = self.put_users(changed);
-        self.report_openness();
         self.disconnect_users(&removed);
         Ok(())
     }

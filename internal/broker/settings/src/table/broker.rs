@@ -466,11 +466,11 @@ pub static BROKER: &[Setting] = &[
          the system, or those in the file that the variable `SSL_CERT_FILE` names.",
     ),
     broker("sasl.oauthbearer.scope.claim.name", Kind::String, "scope")
-        .doc("The claim with the scopes of a token. They are checked, but give no permissions."),
+        .doc("It has no effect, because the scopes of a token give no permissions."),
     broker("sasl.oauthbearer.sub.claim.name", Kind::String, "sub")
         .doc("The claim with the name of the user."),
     Setting::new("sasl.oauthbearer.user.prefix", Kind::String, None).doc(
-        "A text that the broker puts before the user name of each token, so that [no token names another user](../run/security.md#keep-user-names-apart).",
+        "A text that the broker puts before the user name of each token, so that [no token names another user](../run/security.md#keep-user-names-apart). Without it, the broker refuses such a token. An empty text lets it log in as that user.",
     ),
     broker("socket.request.max.bytes", Kind::Int, "104857600").valid(Valid::AtLeast(1)).doc(
         "The maximum size of a request, in bytes. It is at most 100 MiB.",
@@ -549,8 +549,8 @@ pub static BROKER: &[Setting] = &[
     meaningless("share.coordinator.cached.buffer.max.bytes", Kind::Int),
     meaningless("transaction.partition.verification.enable", Kind::Boolean),
     Setting::new("admin.password", Kind::Password, None).doc(
-        "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
-         existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
+        "The first password of the user `admin`. The broker creates this user only once, so a removed `admin` stays removed. \
+         It never changes an existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
     ),
     broker("alert.format", Kind::String, "auto").valid(Valid::OneOf(&["auto", "json", "slack", "discord", "ntfy", "teams", "google-chat"])).doc(
         "The format of [alerts](../run/alerts.md). `auto` knows the hosts of Slack, Discord, ntfy.sh, Teams and Google Chat, and sends JSON to others.",

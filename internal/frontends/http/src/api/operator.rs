@@ -42,20 +42,34 @@ pub(crate) async fn retained(request: Request) -> Answer {
 }
 
 pub(crate) async fn disconnect_user(request: Request) -> Answer {
+    complete(Box::pin(disconnect_everywhere(request))).await?
+}
+
+async fn disconnect_everywhere(request: Request) -> Answer {
     let call = OperatorCall::DisconnectUser(request.names[0].clone());
     check_permission(&request, &call)?;
     let asking = forward::parts::<Value>(&request);
     let (own, others) = (run_and_audit(&request, call).await?, asking.await);
     let closed =
         others.parts.iter().map(|(_, it)| it).chain([&own]).filter_map(|it| it["connections"].as_u64());
-    Ok(others.missing.reply(json!({ "connections": closed.fold(0, u64::saturating_add) })))
+    if !request.is_part() {
+        // This also reaches a broker that is out of touch, and so was not asked.
+        request.broker().operator().operate(OperatorCall::EndLogins(request.names[0].clone())).await?;
+    }
+    if let Some((_, reason)) = others.missing.brokers().next() {
+        return Err(Error::unavailable(format!(
+            "{reason}, so {:?} may still be connected",
+            request.names[0]
+        )));
+    }
+    Ok(Reply::json(&json!({ "connections": closed.fold(0, u64::saturating_add) })))
 }
 
 async fn change_session(request: Request, change: fn(SessionName) -> OperatorCall) -> Answer {
     complete(Box::pin(async move { operate(&request, change(name(&request))).await })).await?
 }
 
-async fn operate(request: &Request, call: OperatorCall) -> Answer {
+pub(super) async fn operate(request: &Request, call: OperatorCall) -> Answer {
     check_permission(request, &call)?;
     Ok(Reply::json(&run_and_audit(request, call).await?))
 }
@@ -65,7 +79,7 @@ fn check_permission(request: &Request, call: &OperatorCall) -> Result<(), Error>
     request.check(operation, kind, name)
 }
 
-async fn run_and_audit(request: &Request, call: OperatorCall) -> Result<Value, Error> {
+pub(super) async fn run_and_audit(request: &Request, call: OperatorCall) -> Result<Value, Error> {
     let outcome = request.broker().operator().operate(call.clone()).await;
     if let Some((change, name)) = call.audit_line(&outcome).filter(|_| !request.is_part()) {
         request.audit(&change, &name);

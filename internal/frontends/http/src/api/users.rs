@@ -3,13 +3,18 @@
 use hyper::StatusCode;
 use ottla_engine::{
     UserChange, credentials,
+    operator::OperatorCall,
     rules::{Mechanism, Operation, ResourceKind, check_password},
 };
 use ottla_lean::task::spawn_blocking;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{complete, done, ranked_list};
+use super::{
+    complete, done,
+    operator::{operate, run_and_audit},
+    ranked_list,
+};
 use crate::{
     reply::{Answer, Error},
     request::{CLUSTER, Request, parse_json},
@@ -20,6 +25,9 @@ use crate::{
 struct UserBody {
     name: Option<String>,
     password: String,
+    /// Whether the connections with the old password stay open.
+    #[serde(default)]
+    rotate: bool,
 }
 
 pub(crate) async fn list(request: Request) -> Answer {
@@ -41,27 +49,30 @@ pub(crate) async fn list(request: Request) -> Answer {
 
 pub(crate) async fn add(request: Request) -> Answer {
     request.check(Operation::Alter, ResourceKind::Cluster, CLUSTER)?;
-    let UserBody { name, password } = parse_json(&request.body)?;
+    let UserBody { name, password, .. } = parse_json(&request.body)?;
     let name = name.filter(|name| !name.is_empty()).ok_or_else(|| Error::invalid("the user needs a name"))?;
     if !mechanisms(&request, &name).is_empty() {
         return Err(Error::new(StatusCode::CONFLICT, format!("the user {name:?} exists")));
     }
-    let reply = complete(Box::pin(set_password(request, name, password))).await??;
+    let reply = complete(Box::pin(async move { set_password(&request, &name, password).await })).await??;
     Ok(reply.with_status(StatusCode::CREATED))
 }
 
 pub(crate) async fn change(request: Request) -> Answer {
     let name = find(&request)?;
-    let UserBody { name: None, password } = parse_json(&request.body)? else {
+    let UserBody { name: None, password, rotate } = parse_json(&request.body)? else {
         return Err(Error::invalid("the name of a user cannot change"));
     };
-    complete(Box::pin(set_password(request, name, password))).await?
+    complete(Box::pin(async move {
+        set_password(&request, &name, password).await?;
+        if rotate { done() } else { end_old_logins(&request, name).await }
+    }))
+    .await?
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
-    let name = find(&request)?;
-    let changes = mechanisms(&request, &name).into_iter().map(UserChange::Remove).collect();
-    complete(Box::pin(alter(request, name, changes))).await?
+    let call = OperatorCall::RemoveUser(request.names[0].clone());
+    complete(Box::pin(async move { operate(&request, call).await })).await?
 }
 
 /// The user in the path, if the caller may change users.
@@ -78,19 +89,25 @@ fn mechanisms(request: &Request, name: &str) -> Vec<Mechanism> {
     Mechanism::ALL.into_iter().filter(|it| request.broker().security().has_password(name, *it)).collect()
 }
 
-async fn set_password(request: Request, name: String, password: String) -> Answer {
+async fn set_password(request: &Request, name: &str, password: String) -> Answer {
     check_password(&password).map_err(|why| Error::invalid(format!("the password {why}")))?;
     let random = request.broker().random().clone();
     let stored = spawn_blocking(move || credentials(&password, &*random)).await?;
-    alter(request, name, stored.map(UserChange::Set).into()).await
-}
-
-async fn alter(request: Request, name: String, changes: Vec<UserChange>) -> Answer {
-    request
-        .broker()
-        .controller()
-        .alter_users(changes.into_iter().map(|change| (name.clone(), change)).collect())
-        .await?;
+    let changes = stored.map(|it| (name.to_owned(), UserChange::Set(it)));
+    request.broker().controller().alter_users(changes.into()).await?;
     request.audit("changed or removed the password of a user", &name);
     done()
+}
+
+async fn end_old_logins(request: &Request, name: String) -> Answer {
+    let why = match run_and_audit(request, OperatorCall::EndLogins(name)).await {
+        Ok(answer) => match answer["older_broker"].as_i64() {
+            None => return done(),
+            Some(node) => {
+                format!("broker {node} is older, and keeps the connections until you disconnect the user")
+            }
+        },
+        Err(error) => error.message,
+    };
+    Err(Error::unavailable(format!("the password is changed, but {why}")))
 }

@@ -213,20 +213,23 @@ async fn check_token(
     token: &str,
     peer: &Peer,
 ) -> Result<TokenUser, Error> {
-    let check = || checks.iter().find_map(|it| it.check(token));
-    if let Some(user) = check() {
-        return Ok(user);
+    let results = || checks.iter().map(|it| services.passwords.check_token(&**it, token));
+    let mut reasons = Vec::new();
+    for result in results() {
+        match result {
+            Ok(user) => return Ok(user),
+            Err(why) => reasons.push(why),
+        }
     }
     if !checks.iter().any(|it| it.has_keys()) {
         return Err(Error::unavailable("the broker has no keys of the identity provider; try again"));
     }
     let attempt = begin_attempt(services, peer);
-    let mut reasons = Vec::from_iter(checks.iter().filter_map(|it| it.refusal(token)));
     reasons.dedup();
     let why = format!("the token is refused: {}", reasons.join("; for another listener, "));
     let error = fail(services, attempt, peer, &why).await;
     // The provider's new key may have arrived during the delay, and serializers do not repeat a request after status 401.
-    check().ok_or(error)
+    results().find_map(Result::ok).ok_or(error)
 }
 
 fn begin_attempt<'a>(services: &'a Services, peer: &Peer) -> Attempt<'a> {

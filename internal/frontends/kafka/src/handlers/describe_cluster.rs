@@ -102,7 +102,10 @@ async fn answer_call(context: &Context, json: &[u8]) -> Result<Value, CallError>
             Ok(serde_json::json!(context.broker().monitor().health(&sees)))
         }
         // A task audits the change even if the connection closes.
-        OperatorCall::Kick(_) | OperatorCall::DeleteSession(_) => {
+        OperatorCall::Kick(_)
+        | OperatorCall::DeleteSession(_)
+        | OperatorCall::EndLogins(_)
+        | OperatorCall::RemoveUser(_) => {
             spawn_local(run_and_audit(context.clone(), call)).await.map_err(|error| unavailable(&error))?
         }
         call => run_and_audit(context.clone(), call).await,
@@ -110,7 +113,8 @@ async fn answer_call(context: &Context, json: &[u8]) -> Result<Value, CallError>
 }
 
 async fn run_and_audit(context: Context, call: OperatorCall) -> Result<Value, CallError> {
-    let outcome = context.broker().operator().operate(call.clone()).await;
+    let caller = Some(context.session.connection.clone());
+    let outcome = context.broker().operator().operate_for(caller, call.clone()).await;
     if let Some((change, name)) = call.audit_line(&outcome) {
         context.audit_change(&change, &name);
     }

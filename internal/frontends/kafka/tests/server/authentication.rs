@@ -31,8 +31,13 @@ const USERS: &[(&str, &str)] = &[("alice", "secret"), ("bob", "hidden")];
 struct OneToken;
 
 impl TokenCheck for OneToken {
-    fn check(&self, token: &str) -> Option<TokenUser> {
-        (token == "valid").then(|| TokenUser { name: "alice".into(), expires_in: Duration::MAX })
+    fn check(&self, token: &str) -> Result<TokenUser, String> {
+        let user = TokenUser { name: "alice".into(), expires_in: Duration::MAX };
+        if token == "valid" { Ok(user) } else { Err("it is unknown".into()) }
+    }
+
+    fn shares_names(&self) -> bool {
+        true
     }
 }
 

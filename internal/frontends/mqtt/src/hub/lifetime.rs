@@ -128,6 +128,21 @@ impl Hub {
         self.due_wills.extend(session.will.map(|will| *will));
     }
 
+    /// Ends the sessions whose keys have this prefix, with their connections. Their wills are dropped.
+    pub(crate) fn erase_sessions(&mut self, prefix: &str) {
+        let sessions = self.sessions.starting_at(prefix).take_while(|it| it.key.starts_with(prefix));
+        for id in Vec::from_iter(sessions.filter_map(|it| self.sessions.find(&it.key))) {
+            self.clear_deadline(id);
+            self.sessions[id].will = None;
+            if let Some(link) = self.sessions[id].link.clone() {
+                self.dismiss(id, &link, Reason::NOT_AUTHORIZED, "its user was removed");
+            }
+            if self.sessions.get(id).is_some() {
+                self.end_session(id);
+            }
+        }
+    }
+
     pub(super) fn clear_deadline(&mut self, id: SessionId) {
         if let Some(at) = deadline(&self.sessions[id]) {
             self.deadlines.remove(&(at, id));

@@ -32,6 +32,8 @@ use crate::claims::BUCKET_FILE;
 const MARK_FILE: &str = "restore.incomplete";
 /// See [`SavedChain`](super::saved_chain::SavedChain).
 const SAVED_CHAIN_FILE: &str = "restore.download";
+/// See [`LaterAccess`](super::later_access::LaterAccess).
+const LATER_STATE_FILE: &str = "restore.later";
 /// The saved chain is removed before it leaves less free space than this.
 const SPARE_BYTES: u64 = 256 << 20;
 
@@ -67,6 +69,10 @@ impl<'a> NewDirectory<'a> {
 
     pub(super) fn state_file(&self) -> PathBuf {
         self.path.join(UNFINISHED_STATE)
+    }
+
+    pub(super) fn later_state_file(&self) -> PathBuf {
+        self.path.join(LATER_STATE_FILE)
     }
 
     pub(super) fn saved_chain_file(&self) -> PathBuf {
@@ -123,7 +129,8 @@ impl<'a> NewDirectory<'a> {
             for name in [BUCKET_FILE, CHECKPOINT_MARK, CLOCK_FILE, &format!("{ACCESS_FILE}.new")] {
                 unless_missing(self.disk.remove_file(&self.path.join(name)))?;
             }
-            for name in [TOPIC_LIST, NEW_TOPIC_LIST, &format!("{UNFINISHED_STATE}-journal")] {
+            for name in [TOPIC_LIST, NEW_TOPIC_LIST, LATER_STATE_FILE, &format!("{UNFINISHED_STATE}-journal")]
+            {
                 unless_missing(fs::remove_file(self.path.join(name)))?;
             }
             if self.keeps_downloads.get() {

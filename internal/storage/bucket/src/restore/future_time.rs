@@ -19,9 +19,5 @@ pub(super) fn warn(options: &RestoreOptions, now: TimestampMs, used: TimestampMs
         time_span(wanted.0.saturating_sub(now.0)),
         show_time(used)
     );
-    match options.warn {
-        Some(warn) => warn(&format!("warning: {warning}")),
-        // No condition: the operator watches the start of a restore.
-        None => tracing::warn!("{warning}"),
-    }
+    options.warn(&warning);
 }

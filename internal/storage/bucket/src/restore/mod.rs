@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `directory` | locks the directory, and removes what a failed restore has left |
 //! | `moment` | applies a base and its cuts |
+//! | `later_access` | keeps the removals, Denies and passwords that came after the moment |
 //! | `newer` | finds the evidence that newer data existed |
 //! | `saved_chain` | keeps their objects for the next attempt |
 //! | `download` | fetches the files of the catalog |
@@ -21,6 +22,7 @@ mod download;
 mod drill;
 mod error;
 mod future_time;
+mod later_access;
 mod log_ranges;
 mod moment;
 mod newer;
@@ -59,7 +61,8 @@ pub use self::{
     topic::{OpenTopic, open_topic},
 };
 use self::{
-    directory::NewDirectory, download::Download, error::failed, moment::RestoredMoment, progress::Unit,
+    directory::NewDirectory, download::Download, error::failed, later_access::LaterAccess,
+    moment::RestoredMoment, progress::Unit,
 };
 use crate::{
     bucket::Bucket,
@@ -80,8 +83,10 @@ pub struct RestoreOptions {
     pub progress: Progress,
     /// A takeover asks it before it claims the bucket.
     pub approve: Option<Approval>,
-    /// Gets a warning of a time in the future, and before the download fills the disk up to a broker's limit.
+    /// Gets warnings: of a time in the future, of revoked access, and before the download fills the disk up to a broker's limit.
     pub warn: Option<fn(&str)>,
+    /// Like `admin`, these users lose their passwords if the restore cannot read the changes after its time.
+    pub super_users: Vec<String>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -124,7 +129,7 @@ pub fn copy_to(
 ) -> Result<Restored, RestoreError> {
     let bucket = &patient(bucket, &restore.progress);
     let (run, moment) = Restore::begin((environment, &Options::default()), dir, bucket, restore)?;
-    run.directory.watch(run.write_note(&moment, None).and_then(|()| run.finish(moment, None)))
+    run.directory.watch(run.copy(moment))
 }
 
 struct Restore<'a> {
@@ -159,8 +164,18 @@ impl<'a> Restore<'a> {
         Ok((Self { environment: store.0, directory, bucket, options }, moment))
     }
 
+    fn copy(&self, mut moment: RestoredMoment) -> Result<Restored, RestoreError> {
+        let mut later = LaterAccess::default();
+        later.update(self, &mut moment)?;
+        later.apply(self, &moment)?;
+        self.write_note(&moment, None)?;
+        self.finish(moment, None)
+    }
+
     fn take_over(&self, mut moment: RestoredMoment, options: &Options) -> Result<Restored, RestoreError> {
         let Self { environment, ref directory, bucket, options: restore } = *self;
+        let mut later = LaterAccess::default();
+        later.update(self, &mut moment)?;
         if let Some(approve) = &restore.approve {
             approve(moment.access.as_ref()).map_err(RestoreError::Refused)?;
         }
@@ -178,6 +193,8 @@ impl<'a> Restore<'a> {
                 &restore.progress,
             )?;
         }
+        later.update(self, &mut moment)?;
+        later.apply(self, &moment)?;
         // So the start continues this cut, and need not wait for a clone.
         claim.journal().add_cut(moment.chain.last(), moment.logs.epoch(), true, &mut moment.logs.ends());
         claim.journal().add_stop(claim.number());
@@ -330,6 +347,16 @@ impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let topics = if self.topics == 1 { "topic" } else { "topics" };
         write!(f, "{} {topics} as of {}", self.topics, show_time(self.time))
+    }
+}
+
+impl RestoreOptions {
+    fn warn(&self, warning: &str) {
+        match self.warn {
+            Some(warn) => warn(&format!("warning: {warning}")),
+            // No condition: the operator watches the start of a restore.
+            None => tracing::warn!("{warning}"),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Takeovers, independent copies, and the check of a bucket.
 
+mod access;
 mod faults;
 mod golden;
 mod newer;

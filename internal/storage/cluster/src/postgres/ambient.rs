@@ -3,7 +3,7 @@
 use tokio_postgres::Error;
 
 use crate::{
-    database_errors::{is_about_password, is_unreachable},
+    database_errors::{is_about_password, is_unreachable, lacks_tls},
     meta::Lost,
 };
 
@@ -26,12 +26,16 @@ impl Ambient {
         if is_of_server || is_unreachable(&lost) {
             return lost;
         }
+        if lacks_tls(&lost) {
+            let advice = "Turn TLS on in Postgres, or add `sslmode=disable` to the URL to send the password and the records in clear text";
+            return Lost(format!("{lost}. {advice}").into());
+        }
         Lost(format!("{lost}{}", self.advice(is_about_password(&lost))).into())
     }
 
     pub(super) fn advice(&self, is_about_password: bool) -> String {
         let sentence = |(source, parameter): &(String, &str)| {
-            let value = if *parameter == "sslmode" { "prefer" } else { "" };
+            let value = if *parameter == "sslmode" { "require" } else { "" };
             format!(". Ottla uses {source}; to connect without it, add `{parameter}={value}` to the URL")
         };
         self.0.iter().filter(|it| (it.1 == "passfile") == is_about_password).map(sentence).collect()

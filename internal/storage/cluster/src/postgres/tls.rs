@@ -38,8 +38,9 @@ enum Trust {
 }
 
 impl Tls {
-    pub(super) fn of(parameters: &mut Parameters<'_>) -> Result<Self, String> {
-        let (mode, trust) = mode_and_trust(parameters)?;
+    /// `is_local` tells whether all hosts are on this machine. Otherwise the default mode is `require`.
+    pub(super) fn of(parameters: &mut Parameters<'_>, is_local: bool) -> Result<Self, String> {
+        let (mode, trust) = mode_and_trust(parameters, is_local)?;
         let is_direct = parameters.get("sslnegotiation").is_some_and(|it| it == "direct");
         let (mut certificate_file, mut key_file) = (None, None);
         if mode != SslMode::Disable && parameters.get("sslcertmode").is_none_or(|it| it != "disable") {
@@ -127,13 +128,13 @@ impl Tls {
     }
 }
 
-fn mode_and_trust(parameters: &mut Parameters<'_>) -> Result<(SslMode, Trust), String> {
+fn mode_and_trust(parameters: &mut Parameters<'_>, is_local: bool) -> Result<(SslMode, Trust), String> {
     let is_required = parameters.variable("PGREQUIRESSL").is_some_and(|it| it.starts_with('1'));
     let mode = parameters.in_url("sslmode").map(String::from).or_else(|| parameters.get("sslmode"));
     if is_required && mode.is_none() {
         parameters.ambient.add("PGREQUIRESSL".into(), "sslmode");
     }
-    let mode = mode.as_deref().unwrap_or(if is_required { "require" } else { "prefer" });
+    let mode = mode.as_deref().unwrap_or(if is_required || !is_local { "require" } else { "prefer" });
     // As in earlier versions, an authority in the URL demands TLS and the right name.
     let is_in_url = parameters.in_url("sslrootcert").is_some_and(|it| !it.is_empty());
     let given = parameters.get("sslrootcert");

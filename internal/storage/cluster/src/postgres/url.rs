@@ -59,6 +59,13 @@ impl Server {
     fn needs_lookup(&self) -> bool {
         self.ip.is_none() && !self.name.starts_with('/')
     }
+
+    fn is_local(&self) -> bool {
+        match self.ip {
+            Some(ip) => ip.to_canonical().is_loopback(),
+            None => self.name.starts_with('/') || self.name.eq_ignore_ascii_case("localhost"),
+        }
+    }
 }
 
 /// One address of a host. All connections of an incarnation go to the same one.
@@ -100,7 +107,8 @@ impl Target {
             parameters.in_url("user").or(place.get_user()).filter(|it| !it.is_empty()).map(String::from);
         let user = user.or_else(|| parameters.get("user")).ok_or(FORM)?;
         let (servers, database) = locate(&place, &user, &mut parameters)?;
-        let tls = Tls::of(&mut parameters)?;
+        // All hosts have the same mode, so a broker beside a primary without TLS fails at its start, and not after a failover.
+        let tls = Tls::of(&mut parameters, servers.iter().all(Server::is_local))?;
         config.user(user).dbname(database).ssl_mode(tls.mode);
         let password = password.filter(|it| !it.is_empty()).map(str::as_bytes);
         if let (None, Some(password)) = (config.get_password(), place.get_password().or(password)) {
@@ -393,6 +401,25 @@ mod tests {
     }
 
     #[test]
+    fn another_host_needs_tls_unless_a_mode_is_given() {
+        for (url, variables, expected) in [
+            ("a/db", "", SslMode::Require),
+            ("192.0.2.1/db", "", SslMode::Require),
+            ("localhost,a/db", "", SslMode::Require),
+            ("localhost/db?hostaddr=192.0.2.1", "", SslMode::Require),
+            ("/db", "PGHOST=a", SslMode::Require),
+            ("a/db?sslmode=disable", "", SslMode::Disable),
+            ("a/db", "PGSSLMODE=prefer", SslMode::Prefer),
+            ("localhost,127.0.0.2,[::1]/db", "", SslMode::Prefer),
+            ("a/db?hostaddr=127.0.0.1", "", SslMode::Prefer),
+            ("/db?host=/run/postgresql", "", SslMode::Prefer),
+        ] {
+            let target = parse(&format!("postgres://me@{url}"), variables).unwrap();
+            assert_eq!(target.config.get_ssl_mode(), expected, "{url} {variables}");
+        }
+    }
+
+    #[test]
     fn a_demand_for_security_takes_effect_or_is_refused() {
         for (query, variables, expected) in [
             ("", "PGSSLMODE=require", Ok(SslMode::Require)),
@@ -406,8 +433,8 @@ mod tests {
             ("gssencmode=require", "", Err("gssencmode")),
             ("require_auth=scram-sha-256", "", Err("require_auth")),
         ] {
-            let mode =
-                parse(&format!("postgres://me@a/db?{query}"), variables).map(|it| it.config.get_ssl_mode());
+            let mode = parse(&format!("postgres://me@localhost/db?{query}"), variables)
+                .map(|it| it.config.get_ssl_mode());
             match expected {
                 Ok(expected) => assert_eq!(mode, Ok(expected), "{query} {variables}"),
                 Err(advice) => assert!(mode.unwrap_err().contains(advice), "{query} {variables}"),

@@ -5,7 +5,7 @@ use ottla_storage::{
     SettingsOwner, StateStoreError, TransactionChange, TransactionStore,
 };
 use ottla_storage_cluster::{
-    Postgres, S3, S3Error, S3Options, check, meta::Database, objects::IncarnationId,
+    Postgres, S3, S3Error, S3Options, check, database_errors, meta::Database, objects::IncarnationId,
 };
 use ottla_testing_internal::{
     Authority,
@@ -127,6 +127,17 @@ fn incomplete_or_unusable_credentials_are_refused() {
     }
     let shown = error(&[("AWS_ACCESS_KEY_ID", "i\nd"), ("AWS_SECRET_ACCESS_KEY", "x")]).to_string();
     assert!(shown.starts_with("AWS_ACCESS_KEY_ID has a space, a line break"), "{shown}");
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn the_refusal_of_a_server_without_tls_names_the_mode_that_works() {
+    let server = PostgresServer::start();
+    let url = server.url(&server.create_database());
+    let database = |url: &str| Postgres::new(url, None, 1).unwrap();
+    let error = database(&format!("{url}?sslmode=require")).connect(IncarnationId(1)).await.unwrap_err();
+    assert!(error.0.contains("add `sslmode=disable`") && database_errors::is_permanent(&error), "{error}");
+    database(&format!("{url}?sslmode=disable")).connect(IncarnationId(1)).await.unwrap();
 }
 
 #[tokio::test]

@@ -31,8 +31,9 @@ mod rebuild;
 mod registry;
 mod repeats;
 mod reserve;
+mod revocations;
 pub(crate) mod schema;
-mod security;
+pub(crate) mod security;
 mod settings;
 mod statements;
 mod stores;
@@ -75,6 +76,7 @@ pub use self::{
     read_only::{GroupPart, ReadOnlyStateDb, TransactionPart},
     repeats::move_to_repeat,
     reserve::DiskReserve,
+    revocations::LaterSecurity,
 };
 pub(crate) use self::{
     catalog_tables::HAS_PIECES,

@@ -1,12 +1,16 @@
 //! Reduces the database of a temporary copy to what its reader needs.
 
 use ottla_records::TopicId;
-use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, TopicState};
+use ottla_storage::{
+    ADMIN_NOTE, ORDER_TOPIC, ORDER_VIEW, PERMISSIONS_NOTE, StoredSettings, TopicState, note_owner,
+};
+use rusqlite::Connection;
 
-use super::{adoption::AdoptingDb, error::StateError, topics};
-
-const FORGET_USERS_AND_LIMITS: &str =
-    "DELETE FROM users; DELETE FROM quotas; DELETE FROM settings WHERE owner_kind != 'group'";
+use super::{
+    adoption::AdoptingDb,
+    error::{RequestError, StateError},
+    settings, topics,
+};
 
 impl AdoptingDb {
     /// Marks all other topics as deleted. It also removes users, quotas and settings, so that a broker refuses no reader, and neither
@@ -21,13 +25,23 @@ impl AdoptingDb {
                     topics::mark_deleting(db, topic.id)?;
                 }
             }
-            db.execute_batch(FORGET_USERS_AND_LIMITS)?;
+            forget_users_and_limits(db)?;
             Ok(db.execute_batch("DELETE FROM acls")?)
         })
     }
 
     /// Removes the passwords, the quotas and the broker's settings, so that a broker admits only a new user, and never refuses that one.
     pub fn forget_users_and_limits(&self) -> Result<(), StateError> {
-        self.transact(&|db| Ok(db.execute_batch(FORGET_USERS_AND_LIMITS)?))
+        self.transact(&forget_users_and_limits)
     }
+}
+
+fn forget_users_and_limits(db: &Connection) -> Result<(), RequestError> {
+    db.execute_batch(
+        "DELETE FROM users; DELETE FROM quotas; DELETE FROM settings WHERE owner_kind != 'group'",
+    )?;
+    // With these notes, the broker would not create its `admin`.
+    [ADMIN_NOTE, PERMISSIONS_NOTE]
+        .into_iter()
+        .try_for_each(|name| settings::replace(db, &note_owner(name), &StoredSettings::new()))
 }

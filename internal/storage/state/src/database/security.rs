@@ -91,6 +91,14 @@ pub(super) fn change(db: &Connection, changes: &[SecurityChange]) -> Result<(), 
     Ok(())
 }
 
+/// Adds a Deny of everything for all users.
+pub(crate) fn deny_all(db: &Connection) -> Result<(), RequestError> {
+    Ok(db.execute_batch(
+        "INSERT OR IGNORE INTO acls SELECT column1, 'LITERAL', column2, 'User:*', '*', 'ALL', 'DENY'
+        FROM (VALUES ('TOPIC', '*'), ('GROUP', '*'), ('TRANSACTIONAL_ID', '*'), ('CLUSTER', 'kafka-cluster'))",
+    )?)
+}
+
 /// The stored secret. If there is none, this stores `proposed`.
 pub(super) fn decoy_secret(db: &Connection, proposed: &[u8]) -> Result<Vec<u8>, RequestError> {
     db.execute("INSERT OR IGNORE INTO meta (key, value) VALUES ('decoy_secret', ?1)", [proposed])?;

@@ -141,8 +141,7 @@ impl Losses {
         if self.lacks_users {
             writeln!(
                 f,
-                "If clients log in with passwords, add the users again, a super user first. If the configuration has \
-                 admin.password, leave that user out, because the start creates it:\n    \
+                "If clients log in with passwords, add the users again, a super user first:\n    \
                  ottla user add admin --data {:?}",
                 self.dir
             )?;

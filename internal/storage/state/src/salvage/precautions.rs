@@ -6,7 +6,7 @@ use rusqlite::Connection;
 
 use super::{losses::Losses, texts};
 use crate::{
-    database::{RequestError, listing, topics},
+    database::{RequestError, listing, security, topics},
     topic_list::TopicList,
 };
 
@@ -51,10 +51,7 @@ pub(super) fn restrict_access(
     // The list may be outdated too, so nothing proves that there were no ACLs. A Deny does not follow a topic to its new name.
     losses.denies_all = losses.affects(&["acls"]) || (stored.has_acls && !losses.renamed_topics.is_empty());
     if losses.denies_all {
-        db.execute_batch(
-            "INSERT OR IGNORE INTO acls SELECT column1, 'LITERAL', column2, 'User:*', '*', 'ALL', 'DENY'
-            FROM (VALUES ('TOPIC', '*'), ('GROUP', '*'), ('TRANSACTIONAL_ID', '*'), ('CLUSTER', 'kafka-cluster'))",
-        )?;
+        security::deny_all(db)?;
     }
     Ok(())
 }

@@ -12,10 +12,10 @@ use std::{
 };
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
-use ottla_storage::{Disk, GroupKind, TopicRow, TransactionRow};
+use ottla_storage::{AccessMark, Disk, GroupKind, IfMarked, TopicRow, TransactionRow};
 use ottla_storage_files::{
     checkpoint::{Checkpoint, Checkpoints, LogCheckpoint},
-    data_dir::{DataDirParts, DirLock},
+    data_dir::{ACCESS_FILE, DataDirParts, DirLock, read_access, write_access},
     repair_swap,
 };
 use ottla_storage_local::{
@@ -88,6 +88,14 @@ impl Adoption {
     /// Whether the directory has users or permissions.
     pub fn has_security(&self) -> Result<bool, OfflineError> {
         Ok(self.db.has_security()?)
+    }
+
+    /// Marks the directory as secured. An earlier such mark keeps the path of its configuration.
+    pub fn mark_secured(&self) -> Result<(), OfflineError> {
+        let (disk, mark) = (self.files.disk().as_ref(), AccessMark::Secured { config: String::new() });
+        let is_open = read_access(disk, &self.dir) == Some(AccessMark::Open);
+        write_access(disk, &self.dir, &mark, if is_open { IfMarked::Replace } else { IfMarked::Keep })
+            .map_err(failed(&self.dir.join(ACCESS_FILE)))
     }
 
     /// The ids of the directory's share groups.

@@ -50,7 +50,7 @@ pub struct Flags {
     #[arg(long)]
     check: bool,
     /// Print the file that describes the cluster
-    #[arg(long, conflicts_with_all = ["files", "dry_run", "check", "remove_acls", "set_passwords", "output"])]
+    #[arg(long, conflicts_with_all = ["files", "dry_run", "check", "remove_acls", "set_passwords", "rotate", "output"])]
     export: bool,
     /// Remove all ACLs that are not in the file
     #[arg(long)]
@@ -58,6 +58,9 @@ pub struct Flags {
     /// Set the passwords of existing users without trying them first
     #[arg(long)]
     set_passwords: bool,
+    /// Keep the connections that have logged in with an old password
+    #[arg(long)]
+    rotate: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -67,7 +70,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     if flags.files.is_empty() {
         return export::run(context).await;
     }
-    let Flags { remove_acls, set_passwords, .. } = flags;
+    let Flags { remove_acls, set_passwords, rotate, .. } = flags;
     let (sources, is_dry) = (&Sources::read(&flags.files)?, flags.dry_run || flags.check);
     let stop_if_failed = || match context.exit() {
         Exit::Success => Ok(()),
@@ -85,7 +88,8 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
             .hint("If you want that, write `acls = []` at the top of the file."));
     }
     let admin = &context.admin().await?;
-    let steps = Planner { admin, context, sources, remove_acls, set_passwords, is_dry }.plan(setup).await?;
+    let steps =
+        Planner { admin, context, sources, remove_acls, set_passwords, rotate, is_dry }.plan(setup).await?;
     validate(&steps, sources, is_dry, admin, context).await?;
     stop_if_failed()?;
 

@@ -40,6 +40,7 @@ pub struct Planner<'a> {
     pub sources: &'a Sources,
     pub remove_acls: bool,
     pub set_passwords: bool,
+    pub rotate: bool,
     pub is_dry: bool,
 }
 
@@ -290,6 +291,7 @@ impl Planner<'_> {
                     user: name.clone(),
                     password: password.clone().unwrap_or_default(),
                     mechanisms,
+                    ends_old_logins: present.is_some() && has_password == Some(false) && !self.rotate,
                 },
                 changes: vec![change],
             });

@@ -67,6 +67,7 @@ pub enum Request {
         user: String,
         password: String,
         mechanisms: Vec<ScramMechanism>,
+        ends_old_logins: bool,
     },
     /// Each with its line.
     AddAcls(Vec<(Acl, usize)>),
@@ -138,8 +139,11 @@ impl Step {
                 queue::create::begin(admin, queue, topic, *start).await?
             }
             Request::SetQuotas(changes) => admin.alter_quotas([changes.clone()]).await?.remove(0).1?,
-            Request::SetPassword { user, password, mechanisms } => {
+            Request::SetPassword { user, password, mechanisms, ends_old_logins } => {
                 user::set_password(admin, user, password, mechanisms).await?;
+                if *ends_old_logins {
+                    user::end_old_logins(admin, user).await?;
+                }
             }
             Request::AddAcls(acls) => {
                 let results = admin.create_acls(acls.iter().map(|it| it.0.clone())).await?;

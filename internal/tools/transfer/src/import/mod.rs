@@ -84,6 +84,11 @@ pub fn import(
         Import { job, cluster, coordinators, target, state, copied: Copied::default(), last_epoch: 0 };
     // If the new logs stay, the next start or import removes them.
     import.copy(topics).inspect_err(|_| drop(import.target.discard()))?;
+    // The topics need their protection even if the users and ACLs stay behind.
+    if cluster.metadata.has_security() {
+        import.target.mark_secured()?;
+        job.note("Kafka has users or ACLs, so the data is secured. To serve it without a login, start with --insecure");
+    }
     let keeps_records = import.target.keep_records_if_unknown()?;
     import.target.commit(&import.state, LeaderEpoch(import.last_epoch + 1))?;
     if keeps_records {
@@ -250,7 +255,7 @@ impl Import<'_> {
         if metadata.has_more {
             self.job.note("quotas, delegation tokens, and settings of groups and client metrics stay behind");
         }
-        if metadata.users.is_empty() && metadata.acls.is_empty() {
+        if !metadata.has_security() {
             return Ok(());
         }
         if !self.job.topics.is_empty() {
@@ -258,8 +263,6 @@ impl Import<'_> {
         } else if self.target.has_security()? {
             self.job.note("users and ACLs stay behind, because the data directory has its own");
         } else {
-            self.job
-                .note("users and ACLs act only if the new broker has a SASL listener and checks permissions");
             self.state.security.extend(metadata.users.values().cloned().map(SecurityChange::SetUser));
             let acls = Vec::from_iter(metadata.acls.values().cloned());
             for (acl, flaw) in acl_rows::load(&acls).unwrap_or_default().flaws() {

@@ -98,6 +98,10 @@ impl Partition {
 }
 
 impl Metadata {
+    pub(crate) fn has_security(&self) -> bool {
+        !self.users.is_empty() || !self.acls.is_empty()
+    }
+
     /// Applies the value of the next record. `None` if it is invalid, or has a version that may mean something else.
     pub(super) fn apply(&mut self, value: &[u8]) -> Option<()> {
         let mut fields = Fields(value);

@@ -16,7 +16,7 @@ pub(super) static DENIES_ALL: Cause = Cause {
     code: "acl-denies-all",
     severity: Severity::Warning,
     what: "An ACL denies everything to all users.",
-    why: "Only super users have access. A repair adds such ACLs if others may be lost.",
+    why: "Only super users have access. A repair or a restore adds such ACLs if others may be lost.",
     fix: "As a super user, compare `ottla acl list` with what it should be, correct it, and then remove the Deny:",
     command: Command::client(
         "ottla acl remove --deny --user '*' --host '*' --operation all --topic '*' --group '*' --transactional-id '*' --cluster",

@@ -3,7 +3,7 @@
 import { call, path } from "../../lib/api.js";
 import { useMay } from "../../lib/may.js";
 import { refresh } from "../../lib/poll.js";
-import { h, html } from "../../lib/preact.js";
+import { h, html, useState } from "../../lib/preact.js";
 import { DialogForm, useDialog } from "../../widgets/dialog.js";
 import { useFields } from "../../widgets/form.js";
 import { Empty } from "../../widgets/page.js";
@@ -40,7 +40,7 @@ export function Users({ broker }) {
     });
     const remove = confirming(dialog, {
       title: `Remove ${name}?`,
-      text: `The broker deletes the password, and closes this user's connections. The permissions stay.${own}`,
+      text: `The broker closes this user's connections, and deletes its password, its MQTT sessions and its Allow permissions. Deny permissions stay.${own}`,
       submit: "Remove",
       action: () => call("DELETE", url),
     });
@@ -77,19 +77,28 @@ function access({ name, super_user }) {
  */
 function PasswordForm({ name }) {
   const { values, bind } = useFields({ name: "", password: "", again: "" });
+  const [rotate, setRotate] = useState(false);
   async function save() {
     const { password, again } = values;
     if (password !== again) throw new Error("The two passwords differ.");
-    if (name) await call("PATCH", path`users/${name}`, { password });
+    if (name) await call("PATCH", path`users/${name}`, { password, rotate });
     else await call("POST", "users", { name: userName(values.name), password });
     refresh();
   }
   const secret = { type: "password", required: true, autocomplete: "new-password" };
+  const rotation = html`
+    <label class="check">
+      <input type="checkbox" checked=${rotate} onChange=${() => setRotate(!rotate)} />
+      Keep clients connected, for a rotation
+    </label>
+    <p class="muted">
+      This ${rotate ? "" : "closes the user's connections, and "}signs the user out of the console.
+    </p>`;
   return html`
     <${DialogForm} submit=${name ? "Save" : "Add"} action=${save}>
       ${!name && html`<label>Name<input required autocapitalize="none" ...${bind("name")} /></label>`}
       <label>Password<input ...${bind("password")} ...${secret} /></label>
       <label>Password again<input ...${bind("again")} ...${secret} /></label>
-      ${name && html`<p class="muted">This signs the user out of the console.</p>`}
+      ${name && rotation}
     <//>`;
 }
