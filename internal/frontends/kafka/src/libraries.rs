@@ -17,8 +17,9 @@ const RETRYING: [&str; 5] = ["apache-kafka-java", "confluent-kafka-", "kgo", "li
 const KAFKAJS_API_VERSIONS: i16 = 2;
 const KAFKAJS_METADATA: i16 = 6;
 const KAFKAJS_PRODUCE: i16 = 7;
+const KAFKAJS_FETCH: i16 = 11;
 const KAFKAJS: [(ApiKey, i16); 3] =
-    [(ApiKey::FETCH, 11), (ApiKey::FIND_COORDINATOR, 2), (ApiKey::LEAVE_GROUP, 3)];
+    [(ApiKey::FETCH, KAFKAJS_FETCH), (ApiKey::FIND_COORDINATOR, 2), (ApiKey::LEAVE_GROUP, 3)];
 
 /// The requests for leaders, in the versions of clients that may see one leader. A client of Kafka 2.0 sends the same ApiVersions and
 /// Metadata as KafkaJS, but older versions of the other requests.
@@ -91,6 +92,11 @@ impl Context {
     pub(crate) fn compares_commit_with_bounds(&self) -> bool {
         let names = self.session.connection.names.lock();
         names.software.as_deref().or(names.client_id.as_deref()) == Some("sarama")
+    }
+
+    /// Whether a consumer may ask for the end on another connection than that of its fetches, as KafkaJS and franz-go do.
+    pub(crate) fn resets_on_other_connection(&self, fetch_version: i16) -> bool {
+        self.is_one_of(&["kgo"]) || (fetch_version <= KAFKAJS_FETCH && !self.names_its_library())
     }
 
     /// Whether a request for an offset comes from no consumer. Ottla's consumer names the leader epoch, and its admin client does not.

@@ -102,9 +102,16 @@ impl ConsumerWatch {
         self.resets.end(consumer, logs, now);
     }
 
-    /// Notes that a fetch at this offset was out of range.
-    pub fn note_out_of_range(&self, consumer: Consumer, log: &dyn Log, offset: Offset, now: Duration) {
-        self.resets.begin(consumer, log, offset, now);
+    /// Notes that a fetch at this offset was out of range. `is_shared` tells whether the consumer may ask for the end on another connection.
+    pub fn note_out_of_range(
+        &self,
+        consumer: Consumer,
+        log: &dyn Log,
+        offset: Offset,
+        is_shared: bool,
+        now: Duration,
+    ) {
+        self.resets.begin(consumer, log, offset, is_shared, now);
     }
 
     /// Notes a request for the start of a log.

@@ -28,7 +28,7 @@ use crate::{
 
 /// Java's consumer resets at its next poll, which may take `max.poll.interval.ms`.
 const RESET_TIME: Duration = Duration::from_secs(300);
-/// KafkaJS asks on another connection.
+/// KafkaJS and franz-go ask on another connection.
 const OTHER_CONNECTION_TIME: Duration = Duration::from_secs(10);
 /// How long after a successful fetch librdkafka may repeat its question. It pauses for half a second.
 const REPEAT_TIME: Duration = Duration::from_secs(5);
@@ -68,6 +68,8 @@ struct OldPositions {
 
 struct Reset {
     began_at: Duration,
+    /// Whether the consumer may ask on another connection.
+    is_shared: bool,
     /// The time of the first successful fetch, if the consumer may still repeat its question.
     fetched_at: Option<Duration>,
     bounds_question: BoundsQuestion,
@@ -135,7 +137,14 @@ impl Resets {
         position
     }
 
-    pub(super) fn begin(&self, consumer: Consumer, log: &dyn Log, offset: Offset, now: Duration) {
+    pub(super) fn begin(
+        &self,
+        consumer: Consumer,
+        log: &dyn Log,
+        offset: Offset,
+        is_shared: bool,
+        now: Duration,
+    ) {
         let is_of_deleted_topic = || {
             self.deleted
                 .lock()
@@ -149,7 +158,12 @@ impl Resets {
         if is_reset && open.all.len() < self.len_max {
             open.all.insert(
                 key,
-                Reset { began_at: now, fetched_at: None, bounds_question: BoundsQuestion::default() },
+                Reset {
+                    began_at: now,
+                    is_shared,
+                    fetched_at: None,
+                    bounds_question: BoundsQuestion::default(),
+                },
             );
             self.has_resets.store(true, Ordering::Release);
         }
@@ -200,7 +214,7 @@ impl Reset {
     fn lasts(&self, on_own_connection: bool, now: Duration) -> bool {
         match (self.fetched_at, on_own_connection) {
             (None, true) => now < self.began_at + RESET_TIME,
-            (None, false) => now < self.began_at + OTHER_CONNECTION_TIME,
+            (None, false) => self.is_shared && now < self.began_at + OTHER_CONNECTION_TIME,
             (Some(fetched_at), true) => now < fetched_at + REPEAT_TIME,
             (Some(_), false) => false,
         }

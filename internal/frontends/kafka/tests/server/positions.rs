@@ -36,6 +36,7 @@ use crate::{
 const GROUP: &str = "billing";
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const KAFKAJS_FETCH: i16 = 11;
 /// The answer of OffsetFetch that lets `auto.offset.reset` decide.
 const NO_OFFSET: i64 = -1;
 
@@ -161,8 +162,14 @@ impl Site {
     /// A new connection of the consumer, whose fetch was out of range.
     #[track_caller]
     fn out_of_range_at(&self, offset: i64) -> TestClient {
+        self.out_of_range_in(12, offset)
+    }
+
+    #[track_caller]
+    fn out_of_range_in(&self, version: i16, offset: i64) -> TestClient {
         let mut consumer = self.connect();
-        assert_eq!(self.fetch(&mut consumer, offset), ErrorCode::OFFSET_OUT_OF_RANGE);
+        let answer = old_formats::fetch(&mut consumer, version, &self.orders, offset);
+        assert_eq!(answer.error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
         consumer
     }
 
@@ -377,9 +384,11 @@ fn a_reset_after_lost_records_leads_to_the_first_record_for_five_minutes() {
 }
 
 #[test]
-fn the_other_connections_of_a_client_share_its_reset_for_ten_seconds() {
+fn only_the_other_connections_of_a_client_like_kafkajs_share_its_reset_for_ten_seconds() {
     let site = Site::with_lost_records();
-    let _consumer = site.out_of_range_at(2);
+    let _other_library = site.out_of_range_at(2);
+    assert_eq!(list(&mut site.connect(), LATEST), 10);
+    let _consumer = site.out_of_range_in(KAFKAJS_FETCH, 2);
     site.wait(9);
     assert_eq!(list(&mut site.connect(), LATEST), 5);
     site.wait(1);
@@ -391,7 +400,7 @@ fn a_member_that_gives_up_its_commit_to_reset_leaves_its_successor_the_first_rec
     let mut site = Site::with_lost_records();
     let mut consumer = site.connect();
     let member = join(&mut consumer, "");
-    let mut fetcher = site.out_of_range_at(2);
+    let mut fetcher = site.out_of_range_in(KAFKAJS_FETCH, 2);
     let commit = members::committing(9, GROUP, &site.orders, vec![members::offset(0, NO_OFFSET)]);
     members::commit(&mut consumer, 9, &members::committing_as(&member, commit));
     assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);

@@ -136,7 +136,8 @@ impl Connections {
             FetchTopic { topic: topic.into(), partitions: vec![asked], ..Default::default() }
         };
         let request = FetchRequest { topics: positions.iter().map(asked).collect(), ..Default::default() };
-        let answer = self.call(leader, 12, &request)?;
+        // KafkaJS has no name, and an older version.
+        let answer = self.call(leader, if self.software.is_some() { 12 } else { 11 }, &request)?;
         let read = |&((topic, index), from): &(Partition, i64)| {
             let mut all =
                 answer.responses.iter().filter(|it| *it.topic == *topic).flat_map(|it| &it.partitions);

@@ -58,7 +58,7 @@ async fn answer(context: Context, call: Call, request: FetchRequest) -> Result<F
     slots.rotate_left(first);
     let deadline = deadline(&context, &request, &slots).await;
     wait::read_when_ready(&Reader::new(&context, call, &request), &mut slots, deadline).await;
-    positions::report(&context, consumer, &slots, clock.monotonic()).await;
+    positions::report(&context, call, consumer, &slots, clock.monotonic()).await;
     // The response has the order of the request.
     slots.rotate_right(first);
     let mut summaries = Vec::with_capacity(slots.len());

@@ -9,7 +9,7 @@ use ottla_engine::{
 use ottla_protocol::ErrorCode;
 
 use super::{response::PartitionResult, slots::Slot};
-use crate::context::Context;
+use crate::context::{Call, Context};
 
 /// A connection reports the positions of its idle partitions only this often.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,13 +31,22 @@ pub(super) fn announce(context: &Context, slots: &mut [Slot<'_>], now: Duration)
     consumer
 }
 
-pub(super) async fn report(context: &Context, consumer: Consumer, slots: &[Slot<'_>], now: Duration) {
+pub(super) async fn report(
+    context: &Context,
+    call: Call,
+    consumer: Consumer,
+    slots: &[Slot<'_>],
+    now: Duration,
+) {
     let (session, watch) = (&context.session, context.broker().env().consumer_watch());
     let succeeded =
         slots.iter().filter(|slot| slot.result.error == ErrorCode::NONE && slot.result.preferred.is_none());
     watch.note_success(consumer, succeeded.flat_map(|slot| &slot.log).map(|log| log.id()), now);
     for slot in slots.iter().filter(|slot| slot.result.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
-        slot.log.iter().for_each(|log| watch.note_out_of_range(consumer, &**log, slot.offset, now));
+        let is_shared = context.resets_on_other_connection(call.version);
+        slot.log
+            .iter()
+            .for_each(|log| watch.note_out_of_range(consumer, &**log, slot.offset, is_shared, now));
     }
     let has_idle = session.positions_noted_at.get().is_none_or(|at| now >= at + IDLE_INTERVAL);
     if has_idle {
