@@ -26,7 +26,7 @@ use crate::{
     followed_reads::{self, LOSSES_CALL, READS_CALL},
     metrics::Connection,
     ownership::{AWAITS_GROUPS, CATCH_UP, ENDS_LOGINS, PROTECTS_LETTERS},
-    positions::{NEWS_CALL, WATCH_CALL},
+    positions::{CREATOR_CALL, NEWS_CALL, WATCH_CALL},
     queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL},
     reader_holds::HOLD_CALL,
 };
@@ -262,6 +262,13 @@ impl Operator {
                     let _ = answer.send(Bytes::new());
                 } else if let Some(reads) = body.strip_prefix(READS_CALL) {
                     followed_reads::note_for_peer(&operator.env, reads);
+                    let _ = answer.send(Bytes::new());
+                } else if let Some(creator) = body.strip_prefix(CREATOR_CALL) {
+                    operator
+                        .env
+                        .consumer_watch
+                        .creators
+                        .add_for_peer(creator, operator.env.clock.monotonic());
                     let _ = answer.send(Bytes::new());
                 } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
                     followed_reads::count_losses_for_peer(&operator.env, starts).await;

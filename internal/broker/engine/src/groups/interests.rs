@@ -93,7 +93,11 @@ impl Group {
         {
             self.newest_log = self.newest_log.min(newest_log);
         }
-        let dropped = self.interests.follow_subscription(&names, &topics, self.newest_log, now);
+        let creators = &parts.env.consumer_watch.creators;
+        let before_creation =
+            creators.newest_log(|it| self.machine.has_client(it), parts.env.clock.monotonic());
+        let newest_log = before_creation.map_or(self.newest_log, |it| it.min(self.newest_log));
+        let dropped = self.interests.follow_subscription(&names, &topics, newest_log, now);
         if dropped > 0 {
             let why = format!("group {} has too many, so it has forgotten {dropped}", quoted(&self.id));
             parts.env.failures.task_failed("remembering the deleted topics of a group", &why);

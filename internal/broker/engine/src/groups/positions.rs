@@ -15,7 +15,7 @@ use crate::{
     Topic,
     losses::{PATIENCE, follow},
     positions::{
-        Assignee, Consumer, NEWS_CALL, News, POSITION_BYTES, Start, WATCH_CALL, WatchRequest,
+        Assignee, CREATOR_CALL, Consumer, NEWS_CALL, News, POSITION_BYTES, Start, WATCH_CALL, WatchRequest,
         WatchedPartition,
     },
     read::{Unread, first_unread},
@@ -182,6 +182,17 @@ impl Groups {
             Some((*key, log(key)?.bounds().log_start)).filter(|it| it.1 > *offset)
         };
         Ok(commits.iter().filter_map(raise).collect())
+    }
+
+    /// Tells all brokers that a client has created a topic after this log. If it is a consumer, it will soon join at any of them.
+    #[boxed]
+    pub async fn announce_creator(&self, consumer: Consumer, newest_log: LogId) {
+        let env = &self.parts().env;
+        env.consumer_watch.creators.add(consumer.fetcher, newest_log, env.clock.monotonic());
+        let (view, body) = (env.ownership.view(), call(CREATOR_CALL, &(consumer.fetcher, newest_log.0)));
+        let others = view.nodes.iter().filter(|it| it.id != env.settings().node_id);
+        let ask = |node| env.ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_PATIENCE);
+        join_all(Vec::from_iter(others.map(|it| ask(it.id)))).await;
     }
 
     /// Returns when the change is durable.

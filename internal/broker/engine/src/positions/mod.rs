@@ -3,7 +3,7 @@
 //!
 //! | rule | module |
 //! |---|---|
-//! | 1. A partition that is younger than a group's interest in its topic starts at its first record. | `interests`, `patterns` |
+//! | 1. A partition that is younger than a group's interest in its topic starts at its first record. | `interests`, `patterns`, `creators` |
 //! | 2. In any other partition, the group keeps the position at which its member began. | `interests`, `starts` |
 //! | 3. A reset after lost records leads to the first record that exists. | `resets` |
 //! | 4. A stopped group keeps its offsets. | `stopped` |
@@ -12,6 +12,7 @@
 //!
 //! Invariant: a rule only makes a consumer read more. It gives the consumer the first record, or replaces the end with an earlier offset.
 
+mod creators;
 mod interests;
 mod news;
 mod patterns;
@@ -25,12 +26,13 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::Log;
 
 pub(crate) use self::{
+    creators::CREATOR_CALL,
     interests::{Assignee, INTEREST_BYTES, Interests, POSITION_BYTES, Start},
     news::{NEWS_CALL, News},
     starts::{WATCH_CALL, WatchRequest, WatchedPartition},
     stopped::StoppedGroups,
 };
-use self::{news::Outbox, patterns::Patterns, resets::Resets, starts::Starts};
+use self::{creators::Creators, news::Outbox, patterns::Patterns, resets::Resets, starts::Starts};
 use crate::fetch_positions::Fetcher;
 
 /// How often old watches and resets are freed.
@@ -53,6 +55,7 @@ pub struct ConsumerWatch {
     pub(crate) starts: Starts,
     pub(crate) resets: Resets,
     pub(crate) patterns: Patterns,
+    pub(crate) creators: Creators,
     pub(crate) outbox: Outbox,
 }
 
@@ -63,6 +66,7 @@ impl ConsumerWatch {
             starts: Starts::new(4 * eighth),
             resets: Resets::new(2 * eighth),
             patterns: Patterns::new(eighth),
+            creators: Creators::default(),
             outbox: Outbox::new(eighth),
         }
     }

@@ -183,11 +183,15 @@ async fn find(
     if !context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER) {
         context.check(Operation::Create, ResourceKind::Topic, name)?;
     }
+    let newest_log = broker.topics().newest_log();
     let created = broker.controller().get_or_create(name).await;
     if let Ok(topic) = &created {
         context.audit_change("created a topic by asking for it", name);
         // The client may have to wait, but is not refused.
         context.may_change_partitions(topic.partitions.len());
+        if context.session.may_see_one_leader.get() {
+            context.groups.announce_creator(context.consumer(), newest_log).await;
+        }
     }
     created.map_err(|error| {
         report_not_created(broker, name, &error);
