@@ -73,6 +73,7 @@ impl Context {
             fetcher: self.fetcher(),
             connection: self.session.connection.id,
             repeats_resets: self.is_librdkafka(),
+            seeks_position: false,
         }
     }
 

@@ -48,6 +48,8 @@ pub struct Consumer {
     pub connection: u64,
     /// Whether its library asks for the end again if a rebalance has overtaken the answer, even after it has fetched elsewhere.
     pub repeats_resets: bool,
+    /// Whether this request for the end is known to look for a position, even if it follows one for the start.
+    pub seeks_position: bool,
 }
 
 /// Watches the requests with which consumers find their first offsets. These requests name no group.
@@ -148,7 +150,7 @@ impl BoundsQuestion {
     /// Whether a request for the end completes the question.
     fn end(&mut self, consumer: Consumer, now: Duration) -> bool {
         self.0
-            .take_if(|(connection, _)| *connection == consumer.connection)
+            .take_if(|(connection, _)| *connection == consumer.connection && !consumer.seeks_position)
             .is_some_and(|(_, at)| now <= at + BOUNDS_TIME)
     }
 }

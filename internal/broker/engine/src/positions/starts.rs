@@ -266,8 +266,12 @@ mod tests {
     /// Returns the groups that have got the position 100.
     fn run(events: &[Event]) -> Vec<String> {
         let (watch, fetcher) = (ConsumerWatch::new(1 << 20), Fetcher::new("rdkafka", "/10.0.0.1"));
-        let (mut now, on) =
-            (Duration::from_secs(5), |connection| Consumer { fetcher, connection, repeats_resets: false });
+        let (mut now, on) = (Duration::from_secs(5), |connection| Consumer {
+            fetcher,
+            connection,
+            repeats_resets: false,
+            seeks_position: false,
+        });
         let begin = |group: &str, offset, is_position, now| {
             let partitions =
                 vec![WatchedPartition { topic: [1; 16], partition: 0, log: 7, offset, is_position }];

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 
 use ottla_engine::{
+    positions::Consumer,
     read::{Isolation, look_up_all},
     rules::{Operation, ResourceKind},
     unread::{count_losses_first, note_end},
@@ -60,6 +61,11 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
     let mut answers = Vec::with_capacity(request.topics.len());
     let look_up = async |log: Option<&Arc<dyn Log>>, asked: &ListOffsetsPartition| {
         let (index, now) = (asked.partition_index, context.broker().clock().monotonic());
+        // librdkafka names the leader epoch in a reset, but not in its two questions for the bounds. A reset can come between them.
+        let consumer = Consumer {
+            seeks_position: asked.current_leader_epoch >= 0 && context.is_librdkafka(),
+            ..consumer
+        };
         let earlier = log
             .filter(|_| {
                 asked.timestamp == LATEST && !context.asks_as_administrator(asked.current_leader_epoch)

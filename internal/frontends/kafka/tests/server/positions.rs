@@ -484,6 +484,16 @@ fn our_admin_client_sees_the_true_end_during_a_reset_of_its_consumer() {
 }
 
 #[test]
+fn a_reset_of_librdkafka_between_its_questions_for_the_bounds_leads_to_the_first_record() {
+    let site = Site::with_lost_records();
+    let mut client = site.out_of_range_at(2);
+    greet_as(&mut client, "librdkafka");
+    let answers = [(EARLIEST, -1), (LATEST, 0), (LATEST, -1)]
+        .map(|(time, epoch)| list_in_epoch(&mut client, time, epoch));
+    assert_eq!(answers, [5, 5, 10]);
+}
+
+#[test]
 fn a_successful_fetch_ends_a_reset() {
     let site = Site::with_lost_records();
     let mut consumer = site.out_of_range_at(2);

@@ -21,8 +21,12 @@ impl Fixture {
     ) -> Vec<Option<i64>> {
         let topic = self.broker.topics().named(topic).unwrap().clone();
         let keys = Vec::from_iter((0..topic.partitions.len() as i32).map(|it| topic.offset_key(it)));
-        let consumer =
-            Consumer { fetcher: Fetcher::new(client, "127.0.0.1"), connection, repeats_resets: false };
+        let consumer = Consumer {
+            fetcher: Fetcher::new(client, "127.0.0.1"),
+            connection,
+            repeats_resets: false,
+            seeks_position: false,
+        };
         let found = self.groups.fetch_positions(group, consumer, keys.clone(), false).await.unwrap();
         keys.iter().map(|key| found.iter().find(|it| it.0 == *key).map(|it| it.1.0)).collect()
     }
