@@ -119,7 +119,9 @@ impl Reviewer<'_> {
             && (bounds.log_start.0..end).contains(&empty_until)
             && (unmoved.is_some() || is_old || idle_ms >= IDLE_MS_MIN)
         {
-            match search(pass, first_unread(log, Offset(empty_until)..bounds.last_stable)).await {
+            let found = search(pass, first_unread(log, Offset(empty_until)..bounds.last_stable)).await;
+            // The search passes over records that are deleted meanwhile, and the next review must count those.
+            match found.filter(|_| log.bounds().log_start.0 <= empty_until) {
                 Some(Unread::At(first, time)) => (empty_until, timestamp) = (first.0, Some(time.0)),
                 Some(Unread::NotBefore(first)) => empty_until = first.0,
                 None => {}
