@@ -8,7 +8,6 @@ use std::{
 };
 
 use ottla_engine::{UserChange, credentials};
-use ottla_lean::task::block_thread_on;
 use ottla_storage::{Clock, SeededRandom, SystemClock};
 use ottla_testing_internal::{Authority, eventually};
 use serde_json::json;
@@ -135,7 +134,8 @@ fn a_token_gets_the_name_of_a_user_with_a_password_only_with_an_empty_prefix() {
         let server = builder.start_blocking().unwrap();
         let [credential, _] = credentials("a password", &SeededRandom::new(1));
         let changes = vec![("payroll".into(), UserChange::Set(credential))];
-        block_thread_on(server.broker().controller().alter_users(changes)).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(server.broker().controller().alter_users(changes)).unwrap();
         let statuses = ["admin", "payroll", "roll"].map(|user| {
             let token = issuer.token(&json!({"sub": user, "iat": 1, "exp": 1e12}));
             call(&server, &token, "GET /api/v1/topics", "")[9..12].to_owned()
