@@ -85,8 +85,8 @@ fn choice(config: &Config) -> String {
     config.settings.given(SETTING).map(ToString::to_string).unwrap_or_default()
 }
 
-/// Whether a start without authentication would ignore users or Allows. Then data without a mark counts as secured, because
-/// neither releases up to 0.3.0 nor imports up to 0.6.0 stored one.
+/// Whether a start without authentication would ignore users or Allows. The broker then treats data without a mark as
+/// secured, because older data can lack the mark.
 async fn has_unchecked_rules(
     settings: &BrokerSettings,
     store: &dyn SecurityStore,

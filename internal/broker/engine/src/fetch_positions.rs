@@ -62,7 +62,7 @@ pub(crate) struct FetchPositions {
     pub(crate) unsent: Mutex<HashMap<(LogId, Fetcher), UnsentReads>>,
 }
 
-/// What a follower has [yet to tell the leader](crate::followed_reads) about a client.
+/// The reads of a client that a follower has not yet [reported to the leader](crate::followed_reads).
 #[derive(Default)]
 pub(crate) struct UnsentReads {
     /// The end of the log, if the client has asked for it before these fetches.

@@ -35,7 +35,7 @@ struct Partition {
     index: i32,
 }
 
-/// What a group knows about the sender of a request, and about its partitions.
+/// The membership of a request's sender, and the group's start in each requested partition.
 struct Lookup {
     /// `None` if the sender is no member.
     member: Option<Assignee>,
@@ -43,7 +43,7 @@ struct Lookup {
     asked: Vec<(Partition, Start)>,
 }
 
-/// What follows from a request for offsets.
+/// The answers to a request for offsets, and the changes that it causes.
 #[derive(Default)]
 struct Plan {
     answers: Vec<(OffsetKey, Offset)>,

@@ -1,4 +1,4 @@
-//! What a broker has seen of a group's consumers, on its way to the group's coordinator.
+//! Takes a broker's observations of a group's consumers to the group's coordinator.
 
 use std::{mem, sync::Arc};
 

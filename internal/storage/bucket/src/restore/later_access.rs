@@ -1,4 +1,4 @@
-//! Reads the users and ACLs of the newest restore point, so that going back in time returns no revoked access.
+//! Reads the users and ACLs of the newest restore point, so that a restore to an earlier time brings no revoked access back.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ use crate::cuts::{Chain, ChainError, CutId, FileKind, Item, Target, show_time};
 /// The most removed users that a warning names.
 const NAMES_MAX: usize = 20;
 
-/// What the backup knows of the time after the restored moment.
+/// The users and ACLs of the newest readable cut after the restored moment.
 #[derive(Default)]
 pub(super) struct LaterAccess {
     /// `None` if no later cut is readable.
