@@ -34,6 +34,8 @@ const PLANT: &str = r#"
     ottla consume head -g gone_group_ -n 1
     ottla topic create table -p 1 --set cleanup.policy=compact
     printf 'key_row_:gone_row_\nother:kept_row_\n' | ottla produce table -K:
+    ottla topic create people -p 2 --set cleanup.policy=compact --set order.view=people-view
+    printf 'key_person_:gone_person_\nother:kept_old_\nother:kept_new_\n' | ottla produce people -K: -p 0
     for topic in ordered ledger; do ottla topic create $topic -p 2 --set order.view=$topic-view; done
     echo gone_ordered_ | ottla produce ordered
     printf 'gone_ledger_\nkept_ledger_\n' | ottla produce ledger -p 0
@@ -59,6 +61,7 @@ const DELETE: &str = r#"
     ottla topic delete deleted -y
     ottla group delete gone_group_ -y
     printf 'key_row_:NULL\nnobody:NULL\n' | ottla produce table -K: --null NULL
+    printf 'key_person_:NULL\nother:last\n' | ottla produce people -K: --null NULL -p 0
     ottla topic delete-records ledger -p 0 --before 1 --view-before 1 -y
     ottla queue cancel later --key a -y
     eventually 'ottla consume target --until end | grep gone_delivered_'
@@ -72,7 +75,7 @@ const DELETE: &str = r#"
 const MARKERS: &str = "gone_cancelled_ gone_delivered_ gone_discarded_ gone_dropped_ gone_emptied_ gone_expired_ gone_group_ \
     gone_head_ gone_ledger_ gone_ordered_ gone_purged_ gone_retained_ gone_retried_ gone_row_ gone_schema_ gone_session_ \
     gone_topic_ gone_will_ kept_ledger_ kept_letter_ kept_retained_ kept_row_ kept_scheduled_ kept_schema_ kept_tail_ \
-    kept_unexpired_ key_row_";
+    kept_unexpired_ key_row_ gone_person_ kept_new_ kept_old_ key_person_";
 
 #[test]
 fn deleted_data_leaves_the_data_directory_within_a_day() {
@@ -123,6 +126,7 @@ fn deleted_data_leaves_the_data_directory_within_a_day() {
         "ottla consume table -n 1; ottla consume ledger --ordered --until end",
         "kept_row_\nkept_ledger_",
     );
+    shell.check("ottla consume people --ordered --until end", "kept_old_\nkept_new_\nlast");
 }
 
 /// Advances the clock in steps, and lets the broker's threads see each.

@@ -64,6 +64,32 @@ fn commands_know_a_topic_and_its_view() {
 }
 
 #[test]
+fn a_tombstone_reaches_the_view_in_a_backup_and_after_the_maximum_lag() {
+    let data = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(data.path(), &[]);
+    let shell = Shell::new(broker.address());
+    shell.check(
+        "ottla topic create people -p 2 --set cleanup.policy=compact --set order.view=all >/dev/null
+         printf 'ana:secret_\\nbo:old_\\nbo:new_\\nana:NULL\\n' | ottla produce people -q -p 1 -K: --null NULL",
+        "",
+    );
+    drop(broker);
+    let from = data.path().display();
+    let script = format!(
+        "ottla storage backup copy --data '{from}' >/dev/null; grep -rahoE '(secret|old)_' copy | sort -u"
+    );
+    shell.check(&script, "old_");
+
+    let broker = TestBroker::in_directory(data.path(), &["log.cleaner.backoff.ms=10"]);
+    Shell::new(broker.address()).check(
+        "ottla topic alter people --set max.compaction.lag.ms=1 >/dev/null
+         eventually 'ottla consume all --until end | wc -l | grep -x 3'
+         ottla consume all -K: --null NULL --until end",
+        "bo:old_\nbo:new_\nana:NULL",
+    );
+}
+
+#[test]
 fn commands_know_the_settings_that_a_topic_lists_only_if_it_has_them() {
     let broker = TestBroker::start(&[]);
     let shell = Shell::new(broker.address());

@@ -168,7 +168,7 @@ impl Topics {
         if topic.is_internal {
             Err(TrimError::Internal)
         } else if topic.settings.deletes_old_records || topic.is_view() {
-            // The view of a compacted topic has no policy, and a deletion is the only way to remove its records.
+            // The view of a compacted topic has no policy, and nothing else removes its replaced values.
             Ok(self.check_deletion_protection(topic)?)
         } else {
             Err(TrimError::OnlyCompacted)
@@ -301,13 +301,16 @@ impl Topics {
         self.named(view.given.viewed_name()?).filter(|topic| topic.given.view_name() == Some(&view.name))
     }
 
-    /// Gives an ordered topic the log of its view. `added` is either of the two.
+    /// Gives an ordered topic the log of its view, and lets that log apply the topic's tombstones. `added` is either of the two.
     fn link_view(&self, added: &Topic) {
         let topic = self.viewed_by(added).map_or(added, |topic| topic);
-        if let (Order::Topic(link), Some(log)) =
-            (&topic.order, self.view_of(topic).and_then(|view| view.partition(0)))
+        if let Order::Topic(link) = &topic.order
+            && let Some(view) = self.view_of(topic)
+            && let Some(log) = view.partition(0)
         {
             link.get_or_init(|| log.clone());
+            let own = view.settings.log_settings(&view.name, 0, log.id());
+            log.set_settings(own.for_view(topic.settings.compaction));
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_records::{Compression, Level, LogId, TimestampType};
-use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW, Tiering};
+use ottla_storage::{Compaction, CompactionScope, LogSettings, ORDER_TOPIC, ORDER_VIEW, Tiering};
 
 use crate::{
     DEAD_LETTERS_ENABLE, DELETION_PROTECTION, LETTER_GROUP, LETTER_SOURCES, SCHEDULE_KEEP_PARTITION,
@@ -220,7 +220,7 @@ impl TopicSettings {
     }
 
     /// The first settings of the view of this ordered topic, which is named `topic`. The view keeps records at least as long as
-    /// the topic does, and is never compacted.
+    /// the topic does, and never has the policy `compact`.
     pub fn of_view(&self, topic: &str, partitions: u32, broker: &BrokerSettings) -> Self {
         let (effective, mut given) = (self.resolve(broker), self.given.clone());
         given.retain(|name, _| *name != ORDER_VIEW && !name.ends_with(".throttled.replicas"));
@@ -516,6 +516,7 @@ impl Resolved<'_> {
             min_lag: millis("min.compaction.lag.ms"),
             max_lag: Some(millis("max.compaction.lag.ms")).filter(|lag| lag.as_millis() < i64::MAX as u128),
             delete_retention: millis("delete.retention.ms"),
+            scope: CompactionScope::AllRecords,
         }
     }
 

@@ -63,7 +63,7 @@ pub use cluster::{
     Cluster, ClusterCall, ClusterView, Endpoint, Following, Leader, LogProducers, Node, PendingOffsets,
     SHARDS, Shard, Tenure, Versions,
 };
-pub use compaction::{CleanerPace, Compaction};
+pub use compaction::{CleanerPace, Compaction, CompactionScope};
 pub use copies::Copies;
 pub use damage::{Damage, DamageReport};
 pub use deletion_notes::{DeletedBy, DeletionNotes, reader_position};

@@ -52,13 +52,19 @@ pub struct LogSettings {
     pub kept_from: Option<Offset>,
     /// Whether old records may be deleted to keep the disk from filling up: `cleanup.policy` has `delete`.
     pub is_expendable: bool,
-    /// Set if `cleanup.policy` has `compact`.
+    /// Set if `cleanup.policy` has `compact`, and [in the view](Self::for_view) of such a topic.
     pub compaction: Option<Compaction>,
     /// Set if `remote.storage.enable` is true. A compacted log is never tiered.
     pub tiering: Option<Tiering>,
 }
 
 impl LogSettings {
+    /// Lets the log of a view apply the tombstones of its topic, which has this compaction. A round needs all segments on the
+    /// disk, so a tiered view keeps its records.
+    pub fn for_view(self, of_topic: Option<Compaction>) -> Self {
+        Self { compaction: of_topic.filter(|_| self.tiering.is_none()).map(Compaction::of_view), ..self }
+    }
+
     /// The offset before which compaction may remove records.
     pub fn cleanable_end(&self, last_stable: Offset) -> Offset {
         self.kept_from.map_or(last_stable, |kept| kept.min(last_stable))

@@ -8,7 +8,7 @@ use std::{ops::Range, time::Duration};
 use ottla_budget::{RecordWorkers, Worker};
 use ottla_records::{Batches, ConvertError, Offset, RecordBatch};
 
-use crate::{Clock, LogBounds, Read, ReadError, ReadRequest, compaction::JOB_BYTES};
+use crate::{Clock, CompactionScope, LogBounds, Read, ReadError, ReadRequest, compaction::JOB_BYTES};
 
 /// The time between two searches. The rest of the day is for the round, and for the removal of the replaced segments.
 const INTERVAL: Duration = Duration::from_hours(20);
@@ -42,6 +42,18 @@ impl TombstoneSearch {
     /// The offsets that rounds must map. They begin with a tombstone. The storage closes their segments.
     pub fn pending(&self) -> Option<Range<Offset>> {
         self.pending.clone()
+    }
+
+    /// Brings the next search forward if the scope demands it. Pending tombstones come first: their round could never begin
+    /// if each search moved its end.
+    pub fn limit_wait(&mut self, scope: CompactionScope, clock: &dyn Clock) {
+        if let CompactionScope::Tombstones { max_lag: Some(lag) } = scope
+            && lag < INTERVAL
+            && self.pending.is_none()
+        {
+            self.due = self.due.min(clock.with_suspensions() + lag);
+            self.is_first = false;
+        }
     }
 
     /// The next read, if a search is due or running. Rounds have mapped the records before `clean_end`.

@@ -6,8 +6,8 @@ use ottla_conformance as conformance;
 use ottla_records::{BatchBuilder, Batches, LogId, NewRecord, Offset, Outcome, ProducerInstance, Sequence};
 use ottla_simulator::simulate;
 use ottla_storage::{
-    CleanerPace, Clock, Compaction, LogSettings, NewTopic, ORDER_TOPIC, ORDER_VIEW, ReadRequest,
-    SettingsOwner, Storage, StoredSettings, TransactionChange, TransactionRow,
+    CleanerPace, Clock, Compaction, CompactionScope, LogSettings, NewTopic, ORDER_TOPIC, ORDER_VIEW,
+    ReadRequest, SettingsOwner, Storage, StoredSettings, TransactionChange, TransactionRow,
 };
 use ottla_storage_bucket::{CopyOptions, cuts::Target};
 use ottla_storage_local::{Options, Sorting};
@@ -29,6 +29,7 @@ fn settings(log: LogId) -> LogSettings {
         min_lag: Duration::ZERO,
         max_lag: None,
         delete_retention: Duration::from_hours(24),
+        scope: CompactionScope::AllRecords,
     };
     LogSettings { compaction: (log == COMPACTED).then_some(compaction), ..LogSettings::default() }
 }

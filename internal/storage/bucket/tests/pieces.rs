@@ -16,7 +16,7 @@ use ottla_records::{
     TimestampMs,
 };
 use ottla_simulator::simulate;
-use ottla_storage::{CleanerPace, Clock, Compaction, LogSettings, Produced, Stamp, Storage};
+use ottla_storage::{CleanerPace, Clock, Compaction, CompactionScope, LogSettings, Produced, Stamp, Storage};
 use ottla_storage_bucket::{Bucket, cuts::Target, pieces::Pieces};
 use ottla_storage_files::segment::Part;
 use ottla_storage_local::{
@@ -31,8 +31,13 @@ use crate::harness::{Machine, Store, batch, block_on, pass_seconds};
 
 const LOG: LogId = LogId(1);
 const FIRST_SEGMENT: FileName = FileName::Segment(LOG, Offset::ZERO, Part::Log);
-const EAGER: Compaction =
-    Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: Duration::ZERO };
+const EAGER: Compaction = Compaction {
+    dirty_ratio: 0.0,
+    min_lag: Duration::ZERO,
+    max_lag: None,
+    delete_retention: Duration::ZERO,
+    scope: CompactionScope::AllRecords,
+};
 const FAST: CleanerPace = CleanerPace { backoff: Duration::from_millis(100), bytes_per_second: 1e12 };
 
 /// One run of a broker that uploads pieces, but neither cuts nor heals.

@@ -8,16 +8,21 @@ use ottla_conformance as conformance;
 use ottla_records::{Batches, LogId, Offset, TimestampMs};
 use ottla_simulator::simulate;
 use ottla_storage::{
-    BucketCall, CleanerPace, Clock, Compaction, LogSettings, ReadError, ReadRequest, Storage, Tiering,
-    TimeQuery,
+    BucketCall, CleanerPace, Clock, Compaction, CompactionScope, LogSettings, ReadError, ReadRequest,
+    Storage, Tiering, TimeQuery,
 };
 use ottla_storage_bucket::cuts::Target;
 use ottla_storage_local::{LocalStorage, LocalStorageError, Sorting};
 
 use crate::harness::{Machine, Store, batch, block_on, pass_seconds};
 
-pub const EAGER: Compaction =
-    Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: Duration::ZERO };
+pub const EAGER: Compaction = Compaction {
+    dirty_ratio: 0.0,
+    min_lag: Duration::ZERO,
+    max_lag: None,
+    delete_retention: Duration::ZERO,
+    scope: CompactionScope::AllRecords,
+};
 pub const PACE: CleanerPace = CleanerPace { backoff: Duration::from_secs(1), bytes_per_second: 1e12 };
 
 /// Each has 10 kB.

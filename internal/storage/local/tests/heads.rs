@@ -8,8 +8,8 @@ use ottla_records::{
     Sequence, TimestampMs,
 };
 use ottla_storage::{
-    AbortedSearch, Access, Clock, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, Produced,
-    ReadRequest, Stamp,
+    AbortedSearch, Access, Clock, Compaction, CompactionScope, Disk, FileKind, Log, LogSettings, ManualClock,
+    Produced, ReadRequest, Stamp,
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
 use ottla_testing_internal::{NOTHING, Op, PowerCut, SimDisk};
@@ -153,8 +153,13 @@ fn of_producer(id: i64, sequence: i32) -> BatchBuilder {
 
 #[test]
 fn deleted_records_are_gone_after_a_day_wherever_they_were() {
-    let compaction =
-        Compaction { dirty_ratio: 0.5, min_lag: Duration::ZERO, max_lag: None, delete_retention: DAY };
+    let compaction = Compaction {
+        dirty_ratio: 0.5,
+        min_lag: Duration::ZERO,
+        max_lag: None,
+        delete_retention: DAY,
+        scope: CompactionScope::AllRecords,
+    };
     let all = [(0, SECRET), (1, SECRET), (2, "second"), (3, "third")];
     // The start is at a batch, within one, or at the end. The deletion comes before or after the first round of the WAL.
     for (options, compaction, start, wait) in [

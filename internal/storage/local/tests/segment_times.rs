@@ -5,7 +5,8 @@ use std::{io::IoSlice, path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, BatchMut, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{
-    Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, TimeQuery,
+    Access, CleanerPace, Compaction, CompactionScope, Disk, FileKind, Log, LogSettings, ManualClock,
+    ReadError, TimeQuery,
 };
 use ottla_storage_files::{
     disk::{create_anew, read_file},
@@ -208,6 +209,7 @@ async fn compaction_stores_the_entry_of_its_segment() {
         min_lag: Duration::ZERO,
         max_lag: None,
         delete_retention: Duration::ZERO,
+        scope: CompactionScope::AllRecords,
     };
     it.log.set_settings(LogSettings { compaction: Some(compaction), ..settings() });
     it.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });

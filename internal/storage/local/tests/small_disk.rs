@@ -10,8 +10,9 @@ use std::{
 
 use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, ProducerInstance, Sequence, TimestampMs};
 use ottla_storage::{
-    Access, BLOCK, CleanerPace, Clock, Compaction, Disk, DiskFile, FileKind, Log, LogSettings, ManualClock,
-    ReadError, ReadRequest, SeededRandom, Storage, SyncError, SystemClock, deletion_notes,
+    Access, BLOCK, CleanerPace, Clock, Compaction, CompactionScope, Disk, DiskFile, FileKind, Log,
+    LogSettings, ManualClock, ReadError, ReadRequest, SeededRandom, Storage, SyncError, SystemClock,
+    deletion_notes,
 };
 use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
 use ottla_sweep::sample_or_full;
@@ -610,8 +611,13 @@ async fn the_copy_that_the_cleaner_is_writing_costs_no_other_records() {
     small.write(1, 16).await;
     // The cleaner stops in its first write, of at least 256 KiB.
     small.sim.hold_writes(&Path::new(ROOT).join("logs/1"));
-    let compaction =
-        Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: PATIENCE };
+    let compaction = Compaction {
+        dirty_ratio: 0.0,
+        min_lag: Duration::ZERO,
+        max_lag: None,
+        delete_retention: PATIENCE,
+        scope: CompactionScope::AllRecords,
+    };
     small.logs[1].set_settings(LogSettings { compaction: Some(compaction), ..settings });
     small.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
     assert!(eventually(|| small.sim.holds_a_write()));

@@ -15,7 +15,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::BatchHeader;
-use ottla_storage::{Log, Produced, Stamp};
+use ottla_storage::{CompactionScope, Log, Produced, Stamp};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
@@ -112,7 +112,7 @@ fn a_view_keeps_at_least_what_its_topic_keeps() {
 
     let (broker, ..) = start(&[("cleanup.policy", "compact")]);
     let settings = broker.memory_log("all", 0).settings();
-    assert_eq!((settings.retention_age, settings.compaction, settings.is_expendable), (None, None, false));
+    assert_eq!((settings.retention_age, settings.is_expendable), (None, false));
 }
 
 #[test]
@@ -164,6 +164,22 @@ fn a_view_follows_its_topic_unless_it_has_a_retention_of_its_own() {
     ] {
         assert_eq!(replace_settings(client, topic, name, value), Code::NONE);
         assert_eq!(kept(), expected, "{topic} {name}={value}");
+    }
+}
+
+#[test]
+fn a_view_applies_tombstones_while_its_topic_is_compacted() {
+    let (broker, mut client, _) = start(&[("cleanup.policy", "compact")]);
+    let scope = || broker.memory_log("all", 0).settings().compaction.map(|it| it.scope);
+    let tombstones = Some(CompactionScope::Tombstones { max_lag: None });
+    assert_eq!(scope(), tombstones);
+    for (topic, name, value, expected) in [
+        ("all", "segment.ms", "1", tombstones),
+        ("orders", "cleanup.policy", "delete", None),
+        ("orders", "cleanup.policy", "compact,delete", tombstones),
+    ] {
+        assert_eq!(replace_settings(&mut client, topic, name, value), Code::NONE);
+        assert_eq!(scope(), expected, "{topic} {name}={value}");
     }
 }
 

@@ -9,7 +9,7 @@ use ottla_budget::UnreadableBatch;
 use ottla_records::{Offset, RecordBatch};
 use siphasher::sip128::SipHasher13;
 
-use super::filter::RecordFilter;
+use super::{CompactionScope, filter::RecordFilter};
 
 /// A hash, and the number of its last record. Numbers count offsets from 1, so 0 is a free slot.
 type Slot = [u32; 5];
@@ -22,13 +22,14 @@ const QUEUE: usize = 64;
 /// The keys of the records from an offset on.
 pub struct KeyMap {
     hasher: SipHasher13,
+    maps_values: bool,
     slots: Vec<Slot>,
     /// Keys that are not yet in their slots.
     queue: Vec<Slot>,
     /// How many more keys fit.
     space: usize,
     /// One bit for each number: whether a later record has the same key. It saves hashing these keys again.
-    /// It may end before the last number, if the offsets are sparse.
+    /// It may end before the last number, if the offsets are sparse. It is empty if only tombstones are mapped.
     replaced: Vec<u8>,
     /// The offset of number 1.
     first: Option<Offset>,
@@ -39,12 +40,14 @@ pub struct KeyMap {
 
 impl KeyMap {
     /// A map for these offsets that takes at most about `bytes`.
-    pub fn new(offsets: &Range<Offset>, bytes: usize, secret: &[u8; 16]) -> Self {
+    pub fn new(offsets: &Range<Offset>, scope: CompactionScope, bytes: usize, secret: &[u8; 16]) -> Self {
+        let maps_values = scope == CompactionScope::AllRecords;
         let records = u32::try_from(offsets.end.0 - offsets.start.0).unwrap_or(u32::MAX) as usize;
-        let replaced = vec![0; (records / 8).min(bytes / 8) + 1];
+        let replaced = if maps_values { vec![0; (records / 8).min(bytes / 8) + 1] } else { Vec::new() };
         let slots = (2 * records).min((bytes - bytes / 8) / size_of::<Slot>()) + 2;
         Self {
             hasher: SipHasher13::new_with_key(secret),
+            maps_values,
             slots: vec![[0; 5]; slots],
             queue: Vec::with_capacity(QUEUE),
             space: slots * LOAD / 100,
@@ -77,7 +80,9 @@ impl KeyMap {
             return Ok(());
         }
         filter.for_each(batch, &mut |record| {
-            if let Some(key) = record.key.filter(|_| record.offset >= self.start) {
+            if let Some(key) = record.key.filter(|_| record.offset >= self.start)
+                && (self.maps_values || !record.has_value)
+            {
                 self.insert(key, record.offset);
             }
         })
@@ -171,7 +176,8 @@ mod tests {
 
     #[test]
     fn sparse_offsets_are_mapped_as_far_as_their_numbers_fit() {
-        let mut keys = KeyMap::new(&(Offset(10)..Offset(1 << 40)), 1000, &[0; 16]);
+        let mut keys =
+            KeyMap::new(&(Offset(10)..Offset(1 << 40)), CompactionScope::AllRecords, 1000, &[0; 16]);
         let far = 10 + i64::from(u32::MAX);
         // The key, the offset, and whether the record is replaced. The first two were mapped by an earlier round.
         let records = [

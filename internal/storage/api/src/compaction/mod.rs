@@ -35,6 +35,9 @@ pub const CLEANER_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// After an error, a log waits for this many times `log.cleaner.backoff.ms`.
 const BACKOFFS_AFTER_ERROR: u32 = 20;
 
+/// Stands for the horizon of an expired tombstone that ends its log. It may go as soon as the log has a later record.
+const AFTER_NEXT_RECORD: TimestampMs = TimestampMs(i64::MAX);
+
 /// The settings of a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Compaction {
@@ -46,9 +49,27 @@ pub struct Compaction {
     pub max_lag: Option<Duration>,
     /// `delete.retention.ms`: how long a tombstone stays after its first cleaning.
     pub delete_retention: Duration,
+    pub scope: CompactionScope,
+}
+
+/// Which records replace the earlier ones of their key.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum CompactionScope {
+    AllRecords,
+    /// Only tombstones do. The search for them runs at least once in `max_lag`.
+    Tombstones {
+        max_lag: Option<Duration>,
+    },
 }
 
 impl Compaction {
+    /// The compaction for the view of a topic with these settings. Only tombstones make a round due, because any other round
+    /// would copy the view for nothing.
+    pub(crate) fn of_view(self) -> Self {
+        let scope = CompactionScope::Tombstones { max_lag: self.max_lag };
+        Self { dirty_ratio: 1.0, max_lag: None, scope, ..self }
+    }
+
     /// The longest time for which compaction must keep something.
     pub(crate) fn longest_wait(&self) -> Duration {
         self.min_lag.max(self.delete_retention).max(rules::MARKER_RETENTION)

@@ -1,16 +1,17 @@
 //! Which records and markers stay. The batches of a round come here in order, from the start of the log.
 //!
-//! - A record goes if a later one has the same key. Records without a key stay.
+//! - A record goes if a later one has the same key. In a view, only a tombstone counts as such. Records without a key stay.
 //! - A tombstone gets a delete horizon once the earlier values of its key are gone, and goes after that time (KIP-534).
 //! - A marker gets a delete horizon when all records of its transaction are gone.
 //! - The last record or marker of the log stays, as in Kafka. Some clients fail if the log ends with an empty batch.
+//!   If it is an expired tombstone, it goes when another record follows. If nothing else stays, the log start moves past it.
 
 use std::{collections::HashSet, time::Duration};
 
 use ottla_budget::UnreadableBatch;
 use ottla_records::{Offset, ProducerId, RecordBatch, TimestampMs};
 
-use super::{filter::RecordFilter, key_map::KeyMap, millis};
+use super::{AFTER_NEXT_RECORD, filter::RecordFilter, key_map::KeyMap, millis};
 use crate::WallTime;
 
 /// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
@@ -38,6 +39,16 @@ pub struct CompactionRules {
     with_records: HashSet<ProducerId>,
     /// For each record of the current batch, whether it stays.
     kept: Vec<bool>,
+    remainder: Remainder,
+}
+
+/// The records and markers that a round has kept so far.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Remainder {
+    Nothing,
+    /// Only the expired tombstone that ends the log.
+    LastTombstone,
+    More,
 }
 
 impl CompactionRules {
@@ -50,7 +61,16 @@ impl CompactionRules {
         last: Offset,
     ) -> Self {
         keys.flush();
-        Self { keys, filter, now, delete_retention, last, with_records: HashSet::new(), kept: Vec::new() }
+        Self {
+            keys,
+            filter,
+            now,
+            delete_retention,
+            last,
+            with_records: HashSet::new(),
+            kept: Vec::new(),
+            remainder: Remainder::Nothing,
+        }
     }
 
     /// Compacts a batch that is not aborted. Returns `None` if no record stays.
@@ -63,6 +83,11 @@ impl CompactionRules {
     /// markers stay too, because they may belong to its records.
     pub fn remove_replaced(&mut self, batch: &RecordBatch) -> Option<KeptBatch> {
         self.compact(batch, false).unwrap_or_else(|_| Some(KeptBatch { batch: batch.clone(), horizon: None }))
+    }
+
+    /// The offset to which the storage must move the log start after the round, if only an expired tombstone is left.
+    pub fn new_log_start(&self) -> Option<Offset> {
+        (self.remainder == Remainder::LastTombstone).then_some(self.last.plus(1))
     }
 
     /// `is_mapped` tells that the round removes all earlier values of the batch's keys.
@@ -85,6 +110,11 @@ impl CompactionRules {
         if !self.kept.contains(&true) {
             return Ok(None);
         }
+        let has_last_tombstone = is_expired && retention.is_some() && !header.is_control();
+        let is_alone =
+            self.remainder == Remainder::Nothing && self.kept.iter().filter(|it| **it).count() == 1;
+        self.remainder =
+            if has_last_tombstone && is_alone { Remainder::LastTombstone } else { Remainder::More };
         if header.is_transactional() && !header.is_control() {
             self.with_records.insert(header.producer_id);
         }
@@ -96,7 +126,16 @@ impl CompactionRules {
         } else {
             batch.clone()
         };
-        Ok(Some(KeptBatch { batch, horizon: retention.and(horizon.or(new_horizon)).filter(|_| !is_expired) }))
+        let horizon = match (has_last_tombstone, is_alone) {
+            // Rounds stay due until the log start has moved.
+            (true, true) => horizon,
+            (true, false) => Some(AFTER_NEXT_RECORD),
+            (false, _) => retention
+                .and(horizon.or(new_horizon))
+                .filter(|_| !is_expired)
+                .map(|horizon| horizon.min(TimestampMs(AFTER_NEXT_RECORD.0 - 1))),
+        };
+        Ok(Some(KeptBatch { batch, horizon }))
     }
 
     /// Fills `kept`. Returns whether a tombstone stays.
@@ -139,12 +178,19 @@ mod tests {
         assert_eq!(horizon(tombstone(Some(10))), None);
     }
 
+    #[test]
+    fn an_endless_retention_is_not_taken_for_a_wait_for_the_next_record() {
+        let kept = rules(6, 10, 10).apply(&tombstone(Some(i64::MAX))).unwrap().unwrap();
+        assert!(kept.horizon < Some(AFTER_NEXT_RECORD));
+    }
+
     fn filter() -> RecordFilter {
         RecordFilter::new(&ottla_budget::RecordWorkers::default(), 1 << 20)
     }
 
     fn rules(mapped_end: i64, earliest: i64, latest: i64) -> CompactionRules {
-        let keys = KeyMap::new(&(Offset(0)..Offset(mapped_end)), 1000, &[0; 16]);
+        let keys =
+            KeyMap::new(&(Offset(0)..Offset(mapped_end)), crate::CompactionScope::AllRecords, 1000, &[0; 16]);
         let now = WallTime { earliest: TimestampMs(earliest), latest: TimestampMs(latest) };
         CompactionRules::new(keys, filter(), now, Duration::ZERO, Offset(9))
     }

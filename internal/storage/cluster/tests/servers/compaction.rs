@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_conformance::{bytes, read, topic};
 use ottla_records::{Batches, NewRecord, Offset};
-use ottla_storage::{CleanerPace, Compaction, LogSettings, ReadRequest, Storage};
+use ottla_storage::{CleanerPace, Compaction, CompactionScope, LogSettings, ReadRequest, Storage};
 use ottla_storage_cluster::{Options, Postgres, check, objects::Objects};
 use ottla_testing_internal::{PATIENCE, within};
 
@@ -51,6 +51,7 @@ async fn the_next_owner_continues_the_compaction_of_a_log() {
         min_lag: Duration::ZERO,
         max_lag: None,
         delete_retention: Duration::from_secs(3600),
+        scope: CompactionScope::AllRecords,
     };
     let settings = LogSettings { compaction: Some(compaction), ..LogSettings::default() };
     let pace = CleanerPace { backoff: Duration::from_millis(20), bytes_per_second: f64::MAX };

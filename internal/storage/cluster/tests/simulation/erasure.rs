@@ -13,8 +13,8 @@ use ottla_records::{
     recompress,
 };
 use ottla_storage::{
-    AbortedSearch, BucketCall, CleanerPace, Compaction, LogSettings, Produced, Random, ReadRequest,
-    SeededRandom, Stamp, Storage, TopicRow, TopicStore,
+    AbortedSearch, BucketCall, CleanerPace, Compaction, CompactionScope, LogSettings, Produced, Random,
+    ReadRequest, SeededRandom, Stamp, Storage, TopicRow, TopicStore,
 };
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{Faults, SimCluster};
@@ -27,8 +27,13 @@ use super::broker::{Broker, CREATED, Step, builder, cluster, coordinate, millis,
 const MARKER: &str = "customer-4711";
 const HOUR_MS: i64 = 3_600_000;
 const DELETION_DELAY: Duration = seconds(20);
-const EAGER: Compaction =
-    Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: seconds(2) };
+const EAGER: Compaction = Compaction {
+    dirty_ratio: 0.0,
+    min_lag: Duration::ZERO,
+    max_lag: None,
+    delete_retention: seconds(2),
+    scope: CompactionScope::AllRecords,
+};
 
 /// A broker whose clock can skip hours. Each skip is followed by a few seconds for its upkeep.
 struct Site {

@@ -8,7 +8,8 @@ use ottla_conformance as conformance;
 use ottla_lean::task::block_thread_on as wait;
 use ottla_records::{BatchBuilder, BatchHeader, NewRecord, TimestampMs};
 use ottla_storage::{
-    AccessMark, AppendError, CleanerPace, Clock, Compaction, IfMarked, LogSettings, Produced, Stamp, Storage,
+    AccessMark, AppendError, CleanerPace, Clock, Compaction, CompactionScope, IfMarked, LogSettings,
+    Produced, Stamp, Storage,
 };
 use ottla_storage_local::{
     Options, Sorting,
@@ -267,8 +268,13 @@ fn a_base_gets_the_batches_that_were_cut_and_deleted_after_its_checkpoint() {
 fn the_cleaner_waits_for_a_cut_or_for_a_minute() {
     check(&flushing(), |it, copy| {
         let zero = Duration::ZERO;
-        let compaction =
-            Some(Compaction { dirty_ratio: 0.0, min_lag: zero, max_lag: Some(zero), delete_retention: zero });
+        let compaction = Some(Compaction {
+            dirty_ratio: 0.0,
+            min_lag: zero,
+            max_lag: Some(zero),
+            delete_retention: zero,
+            scope: CompactionScope::AllRecords,
+        });
         it.logs[0].set_settings(LogSettings { compaction, ..fixture::settings() });
         it.store
             .set_cleaner_pace(CleanerPace { backoff: Duration::from_secs(1), bytes_per_second: f64::MAX });

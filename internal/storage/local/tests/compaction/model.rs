@@ -11,8 +11,8 @@ use ottla_records::{
     ProducerInstance, RecordBatch, Sequence, TimestampMs, convert::BatchFilter, recompress,
 };
 use ottla_storage::{
-    AbortedSearch, CleanerPace, Clock, Compaction, Disk, Log, LogSettings, ManualClock, Produced, Random,
-    ReadRequest, SeededRandom, Stamp,
+    AbortedSearch, CleanerPace, Clock, Compaction, CompactionScope, Disk, Log, LogSettings, ManualClock,
+    Produced, Random, ReadRequest, SeededRandom, Stamp,
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_testing_internal::{PATIENCE, within};
@@ -27,6 +27,7 @@ pub const EAGER: Compaction = Compaction {
     min_lag: Duration::ZERO,
     max_lag: Some(Duration::ZERO),
     delete_retention: HOUR,
+    scope: CompactionScope::AllRecords,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use ottla_conformance as conformance;
 use ottla_records::{BatchBuilder, BatchHeader, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{
-    AppendError, Appender, CleanerPace, Clock, Compaction, DeliveryReceiver, Log, LogSettings, Produced,
-    SeededRandom, Stamp, Storage, SystemClock,
+    AppendError, Appender, CleanerPace, Clock, Compaction, CompactionScope, DeliveryReceiver, Log,
+    LogSettings, Produced, SeededRandom, Stamp, Storage, SystemClock,
 };
 use ottla_storage_local::{Environment, LocalStorage, Options, Sorting};
 use ottla_sweep::sample_or_full;
@@ -352,6 +352,7 @@ fn a_topic_that_becomes_compacted_loses_its_replaced_unsorted_records() {
             min_lag: Duration::ZERO,
             max_lag: Some(SECOND),
             delete_retention: SECOND,
+            scope: CompactionScope::AllRecords,
         };
         busy.logs[0].set_settings(LogSettings { compaction: Some(compaction), ..keeping_all() });
         busy.store.set_cleaner_pace(CleanerPace { backoff: SECOND, bytes_per_second: f64::MAX });

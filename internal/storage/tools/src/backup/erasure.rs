@@ -99,8 +99,15 @@ fn open_logs(store: &LogStore, state: &Path, settings: PartitionSettings<'_>) ->
     let mut topics = db.contents()?.topics;
     topics.retain(|topic| topic.state == TopicState::Live);
     let holds = Holds::read(&db, &topics)?;
+    let by_view: HashMap<_, _> =
+        topics.iter().filter_map(|topic| Some((topic.settings.get(ORDER_VIEW)?.trim(), topic))).collect();
     let open = |topic: &TopicRow, partition: usize| {
-        let own = settings(topic, partition, &brokers);
+        let mut own = settings(topic, partition, &brokers);
+        if let Some(ordered) = by_view.get(&*topic.name)
+            && topic.settings.get(ORDER_TOPIC).is_some_and(|name| name.trim() == ordered.name)
+        {
+            own = own.for_view(settings(ordered, 0, &brokers).compaction);
+        }
         // The operator may have paused retention with a flag, which is not stored.
         let own = LogSettings { retention_bytes: None, retention_age: None, tiering: None, ..own };
         let may_have_tombstones = own.compaction.is_some();

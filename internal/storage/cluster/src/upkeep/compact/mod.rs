@@ -212,7 +212,9 @@ impl Watched {
 
     /// Runs the search if it is due.
     async fn search_tombstones(&mut self, upkeep: &Upkeep) -> Result<(), Stop> {
-        let clean_end = LogPlan::of(&self.served, &self.segments, None)?.cleanable.clean_end();
+        let plan = LogPlan::of(&self.served, &self.segments, None)?;
+        let clean_end = plan.cleanable.clean_end();
+        self.tombstones.limit_wait(plan.compaction.scope, &*upkeep.time);
         while let Some(request) =
             self.tombstones.next_read(self.served.look(Content::bounds)?, clean_end, &*upkeep.time)
         {

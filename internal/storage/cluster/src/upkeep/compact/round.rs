@@ -10,7 +10,7 @@ use ottla_budget::Reservation;
 use ottla_lean::task::spawn_blocking;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
-    Log, LogSettings,
+    DeletedBy, Log, LogSettings,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter},
 };
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ use crate::{
     state::{Counted, Snapshot},
     upkeep::{
         Upkeep,
-        retention::{expire_together, time_of},
+        retention::{expire_before, expire_together, time_of},
         save::{Addition, save},
     },
 };
@@ -68,7 +68,7 @@ pub(super) async fn clean(
     let mut round = Round { upkeep, incarnation, served, sizes: upkeep.limits.compaction, allowed_at: began };
     let mut failure = None;
     let Mapped { keys, filter, memory: _memory } = loop {
-        match round.map_keys(plan.segments, &dirty).await {
+        match round.map_keys(&plan, &dirty).await {
             Ok(mapped) => break mapped,
             // The segments before an unreadable one can still be cleaned.
             Err((base, stop @ Stop::Failed(_))) if dirty.start < base => {
@@ -104,12 +104,18 @@ pub(super) async fn clean(
     let new_bytes = bytes_of(old.iter().filter(|row| row.end > dirty.start));
     let copied_bytes = (bytes_before - new_bytes).saturating_sub(rewrite.kept_bytes);
     copies.spend(copied_bytes.saturating_sub(new_bytes), bytes_of(plan.segments));
-    let mut metrics = upkeep.cleaning.metrics.lock();
-    metrics.compacted_bytes += bytes_before;
-    metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
-    drop(metrics);
+    {
+        let mut metrics = upkeep.cleaning.metrics.lock();
+        metrics.compacted_bytes += bytes_before;
+        metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
+    }
     let (name, ms) = (served.log.name(), began.elapsed().as_millis());
     tracing::info!(bytes_before, bytes_after, ms, "{name}: compacted the records before offset {mapped_end}");
+    if let Some(start) = rules.new_log_start() {
+        served.look(|_| ())?;
+        expire_before(upkeep, incarnation, vec![((*served.log).clone(), start)], DeletedBy::Compaction)
+            .await?;
+    }
     failure.map_or(Ok(mapped_end < dirty.end), Err)
 }
 
@@ -117,17 +123,17 @@ impl Round<'_> {
     /// Maps the keys of these offsets, as far as they fit. An error comes with the base of its segment.
     async fn map_keys(
         &mut self,
-        segments: &[SegmentRow],
+        plan: &LogPlan<'_>,
         dirty: &Range<Offset>,
     ) -> Result<Mapped, (Offset, Stop)> {
         let Upkeep { random, cleaning, merging, reader, .. } = self.upkeep;
-        let keys = KeyMap::new(dirty, self.sizes.keys, &random.next_16());
+        let keys = KeyMap::new(dirty, plan.compaction.scope, self.sizes.keys, &random.next_16());
         // The budget rounds up. A merge that takes all the rest must not wait for that remainder.
         let bytes = (keys.bytes() + self.sizes.buffers).next_multiple_of(1024);
         let memory = (cleaning.reserved.count(bytes), merging.reserve(bytes).await);
         let filter = RecordFilter::new(&reader.workers, self.sizes.codecs);
         let mut mapped = Mapped { keys, filter, memory };
-        for row in segments {
+        for row in plan.segments {
             if mapped.keys.wants(row.base..row.end) {
                 mapped = self.map_segment(row, dirty.start, mapped).await.map_err(|stop| (row.base, stop))?;
             }

@@ -17,7 +17,8 @@ use ottla_records::{
     TimestampMs, convert::BatchFilter, recompress,
 };
 use ottla_storage::{
-    AbortedSearch, CleanerPace, Compaction, LogSettings, Produced, ReadRequest, Stamp, Storage, TopicRow,
+    AbortedSearch, CleanerPace, Compaction, CompactionScope, LogSettings, Produced, ReadRequest, Stamp,
+    Storage, TopicRow,
 };
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{RowCounts, SimCluster};
@@ -27,8 +28,13 @@ use tokio::time::sleep;
 use super::broker::{Broker, CREATED, Step, builder, cluster, coordinate, millis, options, seconds, tiny};
 
 const PACE: CleanerPace = CleanerPace { backoff: millis(200), bytes_per_second: f64::MAX };
-const EAGER: Compaction =
-    Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: seconds(2) };
+const EAGER: Compaction = Compaction {
+    dirty_ratio: 0.0,
+    min_lag: Duration::ZERO,
+    max_lag: None,
+    delete_retention: seconds(2),
+    scope: CompactionScope::AllRecords,
+};
 
 /// A key, and its value unless it is a tombstone.
 type Entry = (u32, Option<u32>);

@@ -14,10 +14,12 @@ use std::{
 use ottla_budget::UnreadableBatch;
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{
-    Clock, Log, LogSettings, WallTime,
+    Clock, DeletedBy, Log, LogSettings, WallTime,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
+    deletion_notes, log_deletion,
 };
 use ottla_storage_files::segment::Cleaned;
+use tokio::sync::oneshot;
 
 use super::{
     CleanError, Cleaner,
@@ -27,6 +29,7 @@ use super::{
     source::Source,
 };
 use crate::{
+    commit::Control,
     log::{Lease, LocalLog},
     wal::Loan,
 };
@@ -63,7 +66,7 @@ impl Cleaner {
         let log = lease.log();
         let mut share = self.team.share();
         let began = self.time.monotonic();
-        let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
+        let mut keys = KeyMap::new(&dirty, plan.compaction.scope, share.map_bytes(), &self.random.next_16());
         share.keep(keys.bytes());
         let loan = self.borrow(keys.bytes() + BUFFER_BYTES)?;
         let mut filter = RecordFilter::new(&self.readers.workers, BUFFER_BYTES);
@@ -108,7 +111,29 @@ impl Cleaner {
             "{}: compacted the records before offset {mapped_end}",
             log.name()
         );
+        let new_start = rewrite.rules.new_log_start();
+        // The WAL thread may need this memory.
+        drop((rewrite, loan, share));
+        if let Some(start) = new_start {
+            self.move_log_start(log, start);
+        }
         Ok(mapped_end)
+    }
+
+    /// If this fails, the next round tries again.
+    fn move_log_start(&self, log: &Arc<LocalLog>, offset: Offset) {
+        // A group may have been reset during the round.
+        if log.settings().cleanable_end(offset) < offset {
+            return;
+        }
+        let deleted = log.bounds().log_start..offset;
+        deletion_notes(&**log).begin(offset, DeletedBy::Compaction);
+        let (done, moved) = oneshot::channel();
+        self.inbox.send(Control::LogStart { log: log.clone(), offset, done });
+        if matches!(moved.blocking_recv(), Ok(Ok(()))) {
+            log_deletion(&log.name(), deleted, DeletedBy::Compaction.name());
+            self.queues.retention.remove_segments(log.clone());
+        }
     }
 
     /// Leaves out the cleaned segments that are damaged. No other segment can be left out, because cleaned ones must come first.

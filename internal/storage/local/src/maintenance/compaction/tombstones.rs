@@ -81,6 +81,9 @@ impl Cleaner {
     ) -> Result<bool, CleanError> {
         let mut search =
             self.tombstones.get(&log.id()).cloned().unwrap_or_else(|| TombstoneSearch::new(&*self.time));
+        if let Some(compaction) = log.settings().compaction {
+            search.limit_wait(compaction.scope, &*self.time);
+        }
         let known = search.pending();
         while let Some(request) = search.next_read(log.bounds(), clean_end, &*self.time) {
             let read = block_thread_on(log.clone().read(request));
