@@ -51,7 +51,10 @@ impl Writer {
 
     fn payload(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, String> {
         let encode = |json: &str| self.definition.encode_within(json, message, self.bytes_max);
+        let is_number = |text: &str| text.trim_start().starts_with(|it| matches!(it, '-' | '0'..='9'));
         encode(json).or_else(|why| match serde_json::from_str::<String>(json) {
+            // Avro's encoder takes a number in quotes by itself, unless that is ambiguous.
+            Ok(inner) if self.definition.format() == Format::Avro && is_number(&inner) => Err(why),
             // `consume -o json` prints plain JSON as a string.
             Ok(inner) if serde_json::from_str::<IgnoredAny>(&inner).is_ok() => encode(&inner),
             // People write a key without quotes.
@@ -118,6 +121,20 @@ mod tests {
             }
         }
         assert_eq!(added_memory("{}", r#""\ufeff\u005b1\u002c\u0022,,\u0022]""#), 320);
+    }
+
+    #[test]
+    fn an_ambiguous_string_is_not_read_again_as_a_number() {
+        let schema = r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
+        let definition = Definition::parse(Format::Avro, schema, &[]).unwrap().into();
+        let writer =
+            Writer { part: Part::Value, subject: "s".into(), version: 1, id: 1, definition, bytes_max: 9 };
+        for json in [r#""2""#, r#""1.5""#, r#""\t-2""#] {
+            assert!(writer.payload(json, None).unwrap_err().contains("is ambiguous"), "{json}");
+        }
+        for json in ["2", r#""2.00""#] {
+            assert_eq!(writer.payload(json, None), Ok(vec![0, 200]), "{json}");
+        }
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //! exponential time, so the work has a limit that grows with the JSON. That also limits the output.
 //!
 //! The JSON encoding of Avro's specification looks almost the same, but has one character for each byte, also in a decimal.
-//! It is not read that way, because any mistyped decimal would then be valid. A string that fits both notations may be refused.
+//! It is never read that way, because any mistyped decimal would then be valid. A string that fits both notations is refused,
+//! unless the decoder writes exactly that string, and the record has no tag that the decoder would never write.
 
 use std::mem;
 
@@ -170,9 +171,9 @@ impl<'a> Encoder<'a> {
     fn refuse_two_notations(&mut self, of: &Type, value: &Node) -> Result<(), Mismatch> {
         let doubt = match (of, value) {
             _ if self.in_default() => None,
-            (Type::Bytes(logical), Node::String(text)) => logical.doubt(text, self.suspects_avro_json),
+            (Type::Bytes(logical), _) => logical.doubt(value, self.suspects_avro_json),
             (Type::Fixed(size, logical), Node::String(text)) if *size == text.len() => {
-                logical.doubt(text, self.suspects_avro_json)
+                logical.doubt(value, self.suspects_avro_json)
             }
             _ => None,
         };

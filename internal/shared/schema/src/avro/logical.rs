@@ -176,29 +176,35 @@ impl Logical {
         }
     }
 
-    /// The error for a string that [`Self::parse_bytes`] takes, if it may as well have one character for each byte.
-    /// Unless the record looks like Avro's own JSON encoding, that holds only for a decimal that lacks its fraction.
-    pub fn doubt(self, text: &str, suspects_avro_json: bool) -> Option<String> {
-        match self {
-            Self::Decimal { scale, precision } if scale > 0 || suspects_avro_json => {
-                let has_fraction = text.split_once('.').is_some_and(|(whole, fraction)| {
-                    whole.ends_with(char::is_numeric) && fraction.starts_with(char::is_numeric)
-                });
-                if has_fraction || readable::decimal(text.as_bytes(), 0)?.len() > precision as usize {
-                    return None;
-                }
-                let other = self.bytes_text(text.as_bytes())?;
-                Some(format!(
-                    "\"{text:.50}\" is ambiguous, because it means {other:.50} in Avro's own JSON encoding; \
-                     write the decimal as a number without quotes"
-                ))
-            }
-            Self::None if suspects_avro_json && !text.is_empty() => Some(format!(
-                "\"{text:.50}\" is ambiguous, because the record names its branches like Avro's own JSON encoding, \
-                 which has no Base64; write bytes in Base64, and name a branch only if several fit"
-            )),
-            _ => None,
+    /// The error for a string that [`Self::parse_bytes`] takes, if it has another value in Avro's own JSON encoding.
+    /// Only the exact text of [`Self::bytes`] is above doubt, and only if the record does not look like that encoding.
+    pub fn doubt(self, value: &Node, suspects_avro_json: bool) -> Option<String> {
+        let text = value.as_str().filter(|it| !it.is_empty())?;
+        if let Self::Decimal { precision, .. } = self
+            && readable::decimal(text.as_bytes(), 0)?.len() > precision as usize
+        {
+            return None;
         }
+        if self == Self::None {
+            return suspects_avro_json.then(|| {
+                format!(
+                    "\"{text:.50}\" is ambiguous, because the record names its branches like Avro's own JSON encoding, \
+                     which has no Base64; write bytes in Base64, and name a branch only if several fit"
+                )
+            });
+        }
+        let other = self.bytes_text(text.as_bytes())?;
+        let printed = self.bytes_text(&self.parse_bytes(value, None)?)?;
+        let remedy = match (text == printed, suspects_avro_json) {
+            (true, false) => return None,
+            (true, true) => "name a branch only if several fit".into(),
+            (false, false) => format!("write \"{printed:.50}\""),
+            (false, true) => format!("write \"{printed:.50}\", and name a branch only if several fit"),
+        };
+        Some(format!(
+            "\"{text:.50}\" is ambiguous, because it means {other:.50} in Avro's own JSON encoding; \
+             if you mean {printed:.50}, {remedy}"
+        ))
     }
 
     /// The expected value in an error.

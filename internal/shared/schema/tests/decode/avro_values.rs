@@ -109,7 +109,7 @@ fn numbers_may_have_other_notations() {
     for value in ["3.0", "'3'", "' +3 '", "0.3E+01"] {
         check("['null','int']", value, Ok(&[2, 6]));
     }
-    for value in ["3", "'3.0'", "' +3.00 '", "0.3E+01"] {
+    for value in ["3", "3.0", "'3.00'", "0.3E+01"] {
         check(&logical("bytes", "decimal", 0), value, Ok(&[1, 44]));
     }
     check("'int'", "3.5", Err("expects int"));
@@ -123,7 +123,18 @@ fn a_string_with_another_value_in_avros_own_json_is_refused() {
     let decimal = logical("bytes", "decimal", 0);
     let optional = format!("['null',{decimal}]");
     check(&optional, "{'bytes':'2'}", Err("it means 0.50 in Avro's own JSON encoding"));
-    check(&optional, "{'bytes':'2.00'}", Ok(&[2, 4, 0, 200]));
+    check(&optional, "{'bytes':'2.00'}", Err("if you mean 2.00, name a branch only if several fit"));
+    check(&optional, "'2.00'", Ok(&[2, 4, 0, 200]));
+    check(
+        &decimal,
+        "'1.5'",
+        Err(r#"means 32230.93 in Avro's own JSON encoding; if you mean 1.50, write "1.50""#),
+    );
+    // As bytes, these strings exceed the precision, so they have one reading.
+    let short = optional.replace("'precision':30", "'precision':6");
+    for value in ["'2.0'", "' +2.00 '", "{'bytes':'2.00'}"] {
+        check(&short, value, Ok(&[2, 4, 0, 200]));
+    }
     check(&optional, "{'bytes':2}", Ok(&[2, 4, 0, 200]));
     check(&format!("[{decimal},'double']"), "'2'", Err("is ambiguous"));
     check(&decimal, "'2'", Err("is ambiguous"));
@@ -133,7 +144,12 @@ fn a_string_with_another_value_in_avros_own_json_is_refused() {
 
     // These are the decoder's own notations, so only a tag that it would not write casts doubt on them.
     let whole = decimal.replace("'scale':2", "'scale':0");
-    for (of, text, bytes) in [(&*whole, "2", &[2, 2][..]), ("'bytes'", "AAAA", &[6, 0, 0, 0])] {
+    for (of, text, bytes) in [
+        (&*whole, "2", &[2, 2][..]),
+        (&decimal, "1.25", &[2, 125]),
+        ("'bytes'", "AAAA", &[6, 0, 0, 0]),
+        (&logical("fixed", "duration", 12), "P1M2DT0.003S", &[1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0]),
+    ] {
         let schema = record("R", &format!("{{'name':'a','type':{of}}},{{'name':'n','type':['null','int']}}"));
         check(&schema, &format!("{{'a':'{text}','n':1}}"), Ok(&[bytes, &[2, 2]].concat()));
         check(
@@ -145,11 +161,27 @@ fn a_string_with_another_value_in_avros_own_json_is_refused() {
 }
 
 #[test]
-fn no_decimal_of_two_bytes_in_avros_own_json_is_misread() {
-    let schema = avro(&record("R", &format!("{{'name':'a','type':{}}}", logical("bytes", "decimal", 0))));
-    let signs = "0123456789+-.eE \t\0aÿ";
-    for text in signs.chars().flat_map(|first| signs.chars().map(move |it| String::from_iter([first, it]))) {
-        assert!(schema.encode(&serde_json::json!({ "a": text }).to_string(), None).is_err(), "{text:?}");
+fn avros_own_json_is_refused_unless_the_decoder_prints_the_same_record() {
+    let decimal = |of, scale| logical(of, "decimal", 3).replace("'scale':2", &format!("'scale':{scale}"));
+    let signs = Vec::from_iter("0011225599+-...eE=A \t\0ÿ".chars());
+    let mut random = Rng::with_seed(3);
+    for of in
+        ["'bytes'".into(), decimal("bytes", 0), decimal("bytes", 1), decimal("bytes", 2), decimal("fixed", 1)]
+    {
+        let schema =
+            avro(&record("R", &format!("{{'name':'a','type':{of}}},{{'name':'n','type':['null','int']}}")));
+        let mut accepted = 0;
+        for _ in 0..ottla_sweep::sample_or_full(1000, 20_000) {
+            let length = if of.contains("fixed") { 3 } else { random.usize(1..5) };
+            let text = String::from_iter((0..length).map(|_| signs[random.usize(..signs.len())]));
+            let with_tag = serde_json::json!({"a": text, "n": {"int": 1}}).to_string();
+            assert!(schema.encode(&with_tag, None).is_err(), "{with_tag} of {of}");
+            let plain = serde_json::json!({"a": text, "n": null}).to_string();
+            let Ok(payload) = schema.encode(&plain, None) else { continue };
+            assert_eq!(schema.decode(&payload, 100), Ok(plain), "{of}");
+            accepted += 1;
+        }
+        assert!(accepted > 0, "{of}");
     }
 }
 
