@@ -1,21 +1,15 @@
 //! A short hash of JSON, with which `ottla produce --json` notices an edit. Files keep it, so the algorithm must not change.
 //!
 //! It is a sum over all values, each hashed with its path. So white space, escapes, the order of members and the notation of
-//! numbers do not count.
+//! numbers do not count. Every significant digit counts, because rounding looks the same as an edit.
 
 use std::fmt;
 
 /// A double keeps every number with this many digits.
 const SAFE_DIGITS: usize = 15;
-/// No double needs more digits.
-const DOUBLE_DIGITS: usize = 17;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct JsonHash {
-    exact: u32,
-    /// The hash after a tool such as jq 1.6 has rounded all numbers to doubles.
-    rounded: u32,
-}
+pub struct JsonHash(u32);
 
 impl JsonHash {
     /// An empty text stands for a missing value.
@@ -29,50 +23,32 @@ impl JsonHash {
                 "[" | "{" => {
                     parents.push(path);
                     path = mix(path, token.bytes());
-                    hash.add(path, path);
+                    hash.add(path);
                 }
                 "]" | "}" => path = parents.pop().unwrap_or_default(),
                 "," => path = mix(path, token.bytes()),
                 _ if tokens.next_if_eq(&":").is_some() => {
                     path = mix_text(parents.last().copied().unwrap_or_default(), token);
                 }
-                _ => hash.add_scalar(path, token),
+                _ => hash.add(mix_scalar(path, token)),
             }
         }
         hash
     }
 
-    /// Whether `printed` is the hash of this JSON, or of JSON that becomes this one by rounding.
+    /// Whether `printed` is the hash of this JSON.
     pub fn matches(self, printed: &str) -> bool {
-        printed.split('-').any(|it| u32::from_str_radix(it, 16) == Ok(self.exact))
+        u32::from_str_radix(printed, 16) == Ok(self.0)
     }
 
-    fn add_scalar(&mut self, path: u64, token: &str) {
-        let Ok(double) = token.parse::<f64>() else {
-            let hash = mix_text(path, token);
-            return self.add(hash, hash);
-        };
-        let hash = mix(path, double.to_le_bytes());
-        // Printers may differ in the last digit of a double's fraction.
-        let implied = if double.fract() == 0.0 { SAFE_DIGITS } else { DOUBLE_DIGITS };
-        let with_digits = |number: &str| match digits(number).nth(implied) {
-            Some(_) => mix(hash, digits(number)),
-            None => hash,
-        };
-        let exact = with_digits(token);
-        self.add(exact, if exact == hash { hash } else { with_digits(&format!("{double:e}")) });
-    }
-
-    fn add(&mut self, exact: u64, rounded: u64) {
-        self.exact = self.exact.wrapping_add(exact as u32);
-        self.rounded = self.rounded.wrapping_add(rounded as u32);
+    fn add(&mut self, hash: u64) {
+        self.0 = self.0.wrapping_add(hash as u32);
     }
 }
 
 impl fmt::Display for JsonHash {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{:08x}", self.exact)?;
-        if self.rounded == self.exact { Ok(()) } else { write!(out, "-{:08x}", self.rounded) }
+        write!(out, "{:08x}", self.0)
     }
 }
 
@@ -108,6 +84,12 @@ fn digits(number: &str) -> impl Iterator<Item = u8> {
     mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit)
 }
 
+fn mix_scalar(hash: u64, token: &str) -> u64 {
+    let Ok(double) = token.parse::<f64>() else { return mix_text(hash, token) };
+    let hash = mix(hash, double.to_le_bytes());
+    if digits(token).nth(SAFE_DIGITS).is_some() { mix(hash, digits(token)) } else { hash }
+}
+
 /// Mixes in a word, or a string with its quotes and without escapes.
 fn mix_text(hash: u64, token: &str) -> u64 {
     match token.contains('\\').then(|| serde_json::from_str::<String>(token)) {
@@ -133,15 +115,11 @@ mod tests {
     }
 
     #[test]
-    fn spelling_and_rounding_are_no_edits() {
+    fn spelling_is_no_edit() {
         for (shown, read) in [
             (r#"{"a":[1,{"b":null}],"é":"\"/"}"#, r#"{ "\u00e9" : "\u0022\/", "a": [ 1 , {"b": null } ] }"#),
             ("[2.0,1500,0.00001,-0.0]", "[2,1.5E+3,1e-05,-0]"),
-            ("[1234567890123456789,1]", "[1234567890123456800,1]"),
-            ("123456789012345678901234567890", "1.2345678901234568e+29"),
             ("1.2345678901234568e18", "1234567890123456800"),
-            ("1234567890123456.3", "1234567890123456.2"),
-            ("0.12345678901234567890123", "0.12345678901234568"),
         ] {
             assert!(is_unedited(shown, shown) && is_unedited(shown, read), "{shown}");
         }
@@ -150,7 +128,8 @@ mod tests {
     #[test]
     fn each_other_value_is_an_edit() {
         let values = r#" null "null" 0 1 -1 10 "1" "" [] {} [[]] [null] [1,2] [2,1] [[1],2] [[1,2]] [1,[2]] {"a":1,"b":2}
-            {"a":2,"b":1} {"a":{"b":2}} {"a":{},"b":2} 1234567890123456789 1234567890123456788 18446744073709551617 18446744073709551618"#;
+            {"a":2,"b":1} {"a":{"b":2}} {"a":{},"b":2} 1234567890123456789 1234567890123456788 18446744073709551617 18446744073709551618
+            1234567890123456800 1234567890123456.3 1234567890123456.2 0.12345678901234567890123 0.12345678901234568"#;
         let values = Vec::from_iter(values.split_whitespace().chain([""]));
         for shown in &values {
             for read in &values {

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 
 /// Reads a line as a record for `topic`. A key or value that a schema will encode stays JSON, and wins over its Base64.
 ///
-/// Also returns a part whose JSON was edited, if the record has the bytes from Base64 instead.
+/// Also returns a part whose JSON may have been edited, if the record has the bytes from Base64 instead.
 pub fn read(
     line: &[u8],
     topic: Arc<str>,
@@ -40,14 +40,15 @@ pub fn read(
         _ => read_bytes(json, base64),
     };
     let key = line.key.filter(|it| it.get() != "null");
-    let edited =
-        if line.key_base64.is_some() && !(encodes_key && key.is_some()) && is_edited(line.key, line.key_hash)
-        {
-            Some(Part::Key)
-        } else {
-            (line.value_base64.is_some() && !encodes_value && is_edited(line.value, line.value_hash))
-                .then_some(Part::Value)
-        };
+    let edited = if line.key_base64.is_some()
+        && !(encodes_key && key.is_some())
+        && may_differ(line.key, line.key_hash)
+    {
+        Some(Part::Key)
+    } else {
+        (line.value_base64.is_some() && !encodes_value && may_differ(line.value, line.value_hash))
+            .then_some(Part::Value)
+    };
     let record = Record {
         topic,
         partition: line.partition,
@@ -59,8 +60,9 @@ pub fn read(
     Ok((record, edited))
 }
 
-fn is_edited(json: Option<&RawValue>, hash: Option<String>) -> bool {
-    json.zip(hash).is_some_and(|(json, hash)| !JsonHash::of(json.get()).matches(&hash))
+/// Only the hash can show that the JSON still stands for the bytes beside it.
+fn may_differ(json: Option<&RawValue>, hash: Option<String>) -> bool {
+    json.is_some_and(|json| hash.is_none_or(|it| !JsonHash::of(json.get()).matches(&it)))
 }
 
 /// The error in the last line of a download that lacks records.

@@ -88,12 +88,16 @@ fn an_edited_line_is_never_sent_without_its_edit() {
     create(&target, "t", 1, json!({}));
     register(&target, "t-value", &ORDER.replace("price", "weight"));
     std::fs::write(target_shell.dir.path().join("line"), download).unwrap();
-    let refusal = |part| format!("ottla: line 1: the field \"{part}\" was edited, [..]\n[exit 2]");
+    let refusal = |part| format!("ottla: line 1: the field \"{part}\" may differ from [..]\n[exit 2]");
     for (edit, part) in [
         ("s/993,/994,/", "value"),
         (r#"s/"value":{[^}]*}/"value":null/"#, "value"),
         (r#"s/"key":7/"key":8/"#, "key"),
         (r#"s/"key":7/"key":null/"#, "key"),
+        // A double would round the number in the same way.
+        ("s/993,/992,/", "value"),
+        (r#"s/"value_hash":"[^"]*",//; s/993,/994,/"#, "value"),
+        (r#"s/"key_hash":"[^"]*",//; s/"key":7/"key":null/"#, "key"),
     ] {
         target_shell
             .check(&format!("sed '{edit}' line | ottla produce t --json 2>&1 | grep ^ottla"), &refusal(part));
@@ -101,16 +105,15 @@ fn an_edited_line_is_never_sent_without_its_edit() {
     let tombstone = r#"{"value":null,"value_base64":"/w==","value_hash":"00000000"}"#;
     target_shell
         .check(&format!("ottla produce t --json <<<'{tombstone}' 2>&1 | grep ^ottla"), &refusal("value"));
-    // Tools such as `jq` change the spelling and round numbers. The last line has no hash.
+    // Tools such as `jq` change the spelling. Bytes without their JSON need no hash.
     for change in [
         "",
         r#"s/"id":\([0-9]*\),"price":2.0/"price": 2, "id": \1/; s/"key":7,//"#,
-        "s/993,/992,/",
-        r#"s/"key_hash":"[^"]*",//; s/"key":7/"key":null/"#,
+        r#"s/"value_hash":"[^"]*",//; s/"value":{[^}]*},//"#,
     ] {
         target_shell.check(&format!("sed '{change}' line | ottla produce t --json -q"), "");
     }
-    assert_eq!(stored(&target, "t"), [&stored(&web, "t")[..]; 4].concat());
+    assert_eq!(stored(&target, "t"), [&stored(&web, "t")[..]; 3].concat());
     shell.check(
         "sed s/993,/994,/ line | ottla produce t --json --schema -q; ottla consume t --from 1 -n 1",
         r#"{"id":9007199254740994,"price":2.0}"#,

@@ -176,7 +176,10 @@ fn take_before(line: &mut Bytes, separator: &Finder<'_>) -> Option<Bytes> {
 fn edit_refusal(part: Part) -> Failure {
     let name = part.name();
     let flag = if part == Part::Key { "--key-schema" } else { "--schema" };
-    Failure::usage(format!(r#"the field "{name}" was edited, but "{name}_base64" would be sent"#)).hint(format!(
+    let why = format!(
+        r#"the field "{name}" may differ from "{name}_base64": it was edited or rounded, or "{name}_hash" is missing"#
+    );
+    Failure::usage(why).hint(format!(
         r#"Remove "{name}_base64" to send "{name}" as text or as null, or add {flag} to encode it. Remove "{name}" to send the bytes."#
     ))
 }
