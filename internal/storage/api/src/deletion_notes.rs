@@ -12,6 +12,8 @@ pub enum DeletedBy {
     Retention,
     DiskLimit,
     Request,
+    /// Only an expired tombstone was left.
+    Compaction,
 }
 
 #[derive(Debug, Default)]
@@ -38,6 +40,7 @@ impl DeletedBy {
             Self::Retention => "retention",
             Self::DiskLimit => "the disk limit",
             Self::Request => "a request",
+            Self::Compaction => "compaction",
         }
     }
 }

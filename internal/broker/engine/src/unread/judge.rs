@@ -234,7 +234,9 @@ impl Reviewer<'_> {
         let mut by_cause = SortedMap::<LossCause, u64>::new();
         for it in observed.iter().filter(|it| it.lost > 0) {
             let log = it.place.log();
-            *by_cause.entry(cause_of_deletion(&**log, pass.deleted[&log.id()].1)).or_default() += it.lost;
+            if let Some(cause) = cause_of_deletion(&**log, pass.deleted[&log.id()].1) {
+                *by_cause.entry(cause).or_default() += it.lost;
+            }
         }
         let skipped = Count { records: observed.iter().map(|it| it.skipped).sum(), is_partial: false };
         losses::record(self.broker.env(), Some(&group.id), topic, LossCause::Skip, skipped, i64::MAX);

@@ -360,12 +360,13 @@ impl<'a> Reviewer<'a> {
     }
 }
 
-/// The cause of the deletion that has led to the present start of a log.
-pub(super) fn cause_of_deletion(log: &dyn Log, start: Offset) -> LossCause {
+/// The cause of the deletion that has led to the present start of a log. `None` for compaction, which is no loss.
+pub(super) fn cause_of_deletion(log: &dyn Log, start: Offset) -> Option<LossCause> {
     match deletion_notes(log).cause_of(start) {
-        Some(DeletedBy::Retention) => LossCause::Retention,
-        Some(DeletedBy::DiskLimit) => LossCause::DiskLimit,
-        Some(DeletedBy::Request) => LossCause::Request,
-        None => LossCause::Unknown,
+        Some(DeletedBy::Retention) => Some(LossCause::Retention),
+        Some(DeletedBy::DiskLimit) => Some(LossCause::DiskLimit),
+        Some(DeletedBy::Request) => Some(LossCause::Request),
+        Some(DeletedBy::Compaction) => None,
+        None => Some(LossCause::Unknown),
     }
 }

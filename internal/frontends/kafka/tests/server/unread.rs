@@ -193,6 +193,23 @@ fn a_large_loss_stays_listed_among_hundreds_of_small_ones() {
 }
 
 #[test]
+fn a_partition_that_compaction_has_emptied_is_no_loss() {
+    let dir = scratch_dir();
+    let mut site = Site::new(dir.path());
+    let settings =
+        [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")];
+    let topic = create_with(&mut site.client, "orders", 1, &settings);
+    commit_one(&mut site.client, "billing", &topic, 0, 0);
+    let end = site.produce(&topic, 5);
+    assert!(eventually(|| {
+        site.wait(1);
+        site.fetch(&topic, end - 1) == ErrorCode::OFFSET_OUT_OF_RANGE
+    }));
+    site.wait(1);
+    assert_eq!(site.subjects("records-lost"), [""; 0]);
+}
+
+#[test]
 fn a_slow_group_falls_behind_and_one_that_catches_up_does_not() {
     let dir = scratch_dir();
     let mut site = Site::new(dir.path());

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use ottla_records::{Offset, TimestampMs};
 
-use super::Compaction;
+use super::{AFTER_NEXT_RECORD, Compaction};
 
 /// A closed segment of any storage, as far as planning needs it.
 #[derive(Debug)]
@@ -38,6 +38,7 @@ pub struct Cleanable {
     /// A round is due if it maps the records before this offset, because they have a tombstone.
     tombstones_end: Option<Offset>,
     now: TimestampMs,
+    last_stable: Offset,
 }
 
 impl Cleanable {
@@ -72,6 +73,7 @@ impl Cleanable {
             is_overdue,
             tombstones_end: None,
             now,
+            last_stable,
         })
     }
 
@@ -117,10 +119,18 @@ impl Cleanable {
             CompactionNeed::Round(start..self.segments[replaceable - 1].offsets.end)
         } else if is_due(&self.segments) {
             CompactionNeed::MoreSegments
-        } else if clean.iter().any(|it| it.horizon.is_some_and(|horizon| horizon <= self.now)) {
+        } else if clean.iter().any(|it| self.has_expired(it)) {
             CompactionNeed::Round(start..start)
         } else {
             CompactionNeed::Nothing
+        }
+    }
+
+    /// Whether a tombstone or a marker of the segment may go.
+    fn has_expired(&self, segment: &SegmentSummary) -> bool {
+        match segment.horizon {
+            Some(AFTER_NEXT_RECORD) => segment.offsets.end < self.last_stable,
+            horizon => horizon.is_some_and(|horizon| horizon <= self.now),
         }
     }
 

@@ -167,8 +167,8 @@ async fn expire(
     for (log, limit, _) in moves.iter_mut().filter(|(.., may_hide_timestamps)| *may_hide_timestamps) {
         limit.keep_young_records(log, failures).await;
     }
-    expire_before(upkeep, incarnation, moves.into_iter().map(|(log, limit, _)| (log, limit.start)).collect())
-        .await
+    let starts = moves.into_iter().map(|(log, limit, _)| (log, limit.start)).collect();
+    expire_before(upkeep, incarnation, starts, DeletedBy::Retention).await
 }
 
 /// Moves the starts of logs over expired records. Returns the logs that have moved, and still start in a segment.
@@ -176,6 +176,7 @@ pub(super) async fn expire_before(
     upkeep: &Upkeep,
     incarnation: &Incarnation,
     starts: Vec<(ClusterLog, Offset)>,
+    by: DeletedBy,
 ) -> Result<Vec<LogId>, Lost> {
     let (mut snapshots, mut deleted) = (Vec::new(), Vec::new());
     for (log, start) in starts {
@@ -185,7 +186,7 @@ pub(super) async fn expire_before(
         let Some(mut snapshot) = snapshot.filter(|_| !is_kept) else { continue };
         let before = snapshot.row.start;
         if snapshot.start_at(start) {
-            deletion_notes(&log).begin(snapshot.row.start, DeletedBy::Retention);
+            deletion_notes(&log).begin(snapshot.row.start, by);
             deleted.push((log, before..snapshot.row.start));
             snapshots.push(snapshot);
         }
@@ -195,7 +196,8 @@ pub(super) async fn expire_before(
     let is_saved =
         !snapshots.is_empty() && save(&upkeep.state, &upkeep.cache, incarnation, snapshots, None).await?;
     for (log, offsets) in deleted.into_iter().filter(|_| is_saved) {
-        let cause = log.opened.settings.lock().retention_names();
+        let cause =
+            if by == DeletedBy::Retention { log.opened.settings.lock().retention_names() } else { by.name() };
         log_deletion(&log.name(), offsets, cause);
     }
     Ok(if is_saved { unfinished } else { Vec::new() })

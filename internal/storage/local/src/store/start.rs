@@ -383,6 +383,7 @@ impl Start<'_> {
             files: self.files.clone(),
             readers: store.readers.clone(),
             writer: self.run_writers(store)(),
+            inbox: store.inbox.clone(),
             queues: store.queues.clone(),
             arena: store.arena.clone(),
             closed_at: HashMap::new(),

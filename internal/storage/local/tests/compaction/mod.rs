@@ -2,6 +2,7 @@
 //! `OTTLA_COMPACTION_SEEDS` sets the number of random logs.
 
 use crate::harness::{self, settle, simulated};
+mod last_tombstone;
 mod model;
 mod tools;
 

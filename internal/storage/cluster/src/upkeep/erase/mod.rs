@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
-    Clock, Log,
+    Clock, DeletedBy, Log,
     conditions::Case,
     erasure::{is_head_due, is_overdue},
     limit_of_age,
@@ -99,7 +99,7 @@ async fn visit(
         let (unexpired, _) = segment.first_unexpired(start, limit).await?;
         let end = unexpired.min(settings.cleanable_end(log.bounds().last_stable));
         if is_served(upkeep, log, head.epoch) {
-            expire_before(upkeep, incarnation, vec![(log.clone(), end)]).await?;
+            expire_before(upkeep, incarnation, vec![(log.clone(), end)], DeletedBy::Retention).await?;
         }
         start = start.max(log.bounds().log_start);
     }

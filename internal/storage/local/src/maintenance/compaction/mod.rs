@@ -48,6 +48,7 @@ pub(crate) use self::{
 };
 use self::{plan::RoundKind, team::Failure};
 use crate::{
+    commit::WalInbox,
     flush::RunWriter,
     log::{Lease, LocalLog, Logs, Readers},
     schedule::Urgency,
@@ -116,6 +117,7 @@ pub(crate) struct Cleaner {
     pub(crate) readers: Arc<Readers>,
     /// Moves the records of quiet logs into segments.
     pub(crate) writer: RunWriter,
+    pub(crate) inbox: Arc<WalInbox>,
     pub(crate) queues: Arc<WorkQueues>,
     /// Lends the memory of a round.
     pub(crate) arena: Arena,
