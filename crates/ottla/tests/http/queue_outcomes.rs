@@ -111,6 +111,8 @@ fn a_worker_gives_its_reason_and_the_operator_acts_over_http() {
     let plan = post(&web, purge, json!({"dry_run": true}));
     assert_eq!(plan["count"], 1);
     add_job("q");
+    let (status, unfinished) = web.call("POST", purge, &json!({"bounds": []}));
+    assert!(status == 503 && unfinished["purged"] == 0, "{unfinished}");
     for body in [json!({"bounds": plan["bounds"]}), json!({})] {
         assert_eq!(post(&web, purge, body), json!({"purged": 1, "other_partitions": 0}));
     }

@@ -500,7 +500,7 @@ fn the_smallest_budget_lists_a_large_letter_and_sends_it_again_with_the_codec_of
         let web = Web::start(&["--memory", "32MiB"]);
         reject_large(&web, has_copy, codec, 8_000_000);
         assert_eq!(web.get(LETTERS)["items"][1]["has_copy"], has_copy);
-        while post(&web, RESEND, json!({}))["more"] == true {}
+        while web.call("POST", RESEND, &json!({})).1["more"] == true {}
         let sizes = Vec::from_iter(client(&web, "consume t --share q -n 3").lines().map(str::len));
         assert_eq!(sizes, [1, 8_000_000, 2]);
         assert_eq!(web.get("/api/v1/topics/t")["bytes"].as_u64().unwrap() < 1_000_000, codec == lz4);

@@ -171,6 +171,13 @@ fn letters_without_a_copy_are_sent_again_to_another_broker() {
             assert_eq!(answer.parse::<Value>().unwrap()["sent"], sent, "{answer}");
             assert_eq!(bounds(leader, "t"), Some((0, 1000)));
         }
+
+        let _unanswered = other.cluster().serve(PeerService::Http);
+        for (action, body) in [("resend", json!({})), ("discard", json!({"all": true}))] {
+            let (status, answer) =
+                leader.call("POST", &format!("/api/v1/groups/q/dead-letters/{action}"), &body);
+            assert!(status == 503 && answer.contains("has no leader; letters"), "{status} {answer}");
+        }
     });
 }
 

@@ -175,8 +175,8 @@ type DeadLetterList = {
   next: string | null;
   other_partitions: number;
 };
-type Resent = { sent: number; skipped: number; more: boolean };
-type Discarded = { discarded: number; more: boolean };
+type Resent = { sent: number };
+type Discarded = { discarded: number };
 /** Workers are members or HTTP workers. */
 type QueueState = { id: string; paused: boolean; has_workers: boolean | null; queue_state: string | null };
 type Queue = {

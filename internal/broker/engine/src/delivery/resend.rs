@@ -137,9 +137,9 @@ pub struct LetterChoice {
 }
 
 impl LetterChoice {
-    /// The permission that the user needs on the group, and the words for the audit log.
-    pub fn permission_and_change(&self) -> (Operation, &'static str) {
-        match self.discards {
+    /// The permission on the group that a retry or a discard needs, and the words for the audit log.
+    pub fn permission_and_change(discards: bool) -> (Operation, &'static str) {
+        match discards {
             true => (Operation::Delete, "discarded dead letters of a group"),
             false => (Operation::Describe, "sent the dead letters of a group again"),
         }

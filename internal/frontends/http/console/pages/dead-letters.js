@@ -162,19 +162,17 @@ const otherPartitions = (number) => html`
   <p class="notice">The letters in ${plural(number, "partition")} are missing, because no leader answers there.</p>`;
 
 /** @param {Resent} it */
-const resultNotice = ({ sent, more }) => html`
-  <p class="notice ${more || !sent ? "warning" : "good"}" role="status">
+const resultNotice = ({ sent }) => html`
+  <p class="notice ${sent ? "good" : "warning"}" role="status">
     ${`The broker has sent ${plural(sent, "message")} again.`}
-    ${!sent && !more && NOT_OPEN}
-    ${more && " More letters are left."}
+    ${!sent && NOT_OPEN}
   </p>`;
 
 /** @param {Discarded} it */
-const discardNotice = ({ discarded, more }) => html`
-  <p class="notice ${more || !discarded ? "warning" : "good"}" role="status">
+const discardNotice = ({ discarded }) => html`
+  <p class="notice ${discarded ? "good" : "warning"}" role="status">
     ${`The broker has discarded ${plural(discarded, "letter")}.`}
-    ${!discarded && !more && NOT_OPEN}
-    ${more && " More letters are left."}
+    ${!discarded && NOT_OPEN}
   </p>`;
 
 /**

@@ -16,7 +16,7 @@ import { DeadLetters } from "./dead-letters.js";
 
 /**
  * @typedef {{count: number, bounds: unknown[], other_partitions: number}} PurgePlan
- * @typedef {{purged: number, other_partitions: number}} Purged
+ * @typedef {{purged: number}} Purged
  * @typedef {QueueTopics & import("../widgets/deletion-plan.js").DeletionPlan} QueuePlan
  */
 
@@ -112,22 +112,27 @@ const layout = (choose) => ({
 });
 
 /** @param {Purged} result */
-const purgeNotice = ({ purged, other_partitions }) => html`
-  <p class="notice ${other_partitions ? "warning" : "good"}" role="status">
-    ${`The queue has skipped ${plural(purged, "job")}.`}
-    ${other_partitions > 0 && ` The jobs in ${plural(other_partitions, "partition")} are left. Try again.`}
-  </p>`;
+const purgeNotice = ({ purged }) =>
+  html`<p class="notice good" role="status">${`The queue has skipped ${plural(purged, "job")}.`}</p>`;
 
 /**
- * Counts the jobs, and purges only those.
+ * Counts the jobs, and purges only those. After a failure it shows the new plan.
  * @param {{id: string, onPurged: (result: Purged) => void}} props
  */
 function PurgeQueue({ id, onPurged }) {
   const url = path`groups/${id}/purge`;
   const [plan, setPlan] = useState(/** @type {PurgePlan | Error | null} */ (null));
-  useEffect(() => void call("POST", url, { dry_run: true }).then(setPlan, setPlan), [url]);
+  const load = () => call("POST", url, { dry_run: true }).then(setPlan, setPlan);
+  useEffect(() => void load(), [url]);
   if (!plan || plan instanceof Error) return pendingPlan(plan);
-  const purge = () => call("POST", url, { bounds: plan.bounds }).then(onPurged).finally(refresh);
+  const purge = async () => {
+    try {
+      onPurged(await call("POST", url, { bounds: plan.bounds }).finally(refresh));
+    } catch (error) {
+      await load();
+      throw error;
+    }
+  };
   const left = plan.other_partitions;
   return html`
     <${DialogForm} submit="Purge" danger action=${purge}>

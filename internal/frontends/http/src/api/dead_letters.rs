@@ -46,6 +46,7 @@ struct Paging {
 
 pub(crate) async fn list(mut request: Request) -> Answer {
     let from = request.query.text("from").map(parse_place).transpose()?;
+    // The other leaders always get `from`, which tells them that this broker can read their paging.
     let has_paging = from.is_some() || !request.is_part();
     let from = from.unwrap_or_default();
     request.query = Query::parse(&format!("from={}:{}", from.0, from.1));
@@ -125,8 +126,7 @@ pub(crate) fn discard(request: Request) -> impl Future<Output = Answer> {
 async fn handle(request: Request, discards: bool) -> Answer {
     complete(Box::pin(async move {
         let (services, broker, group) = (&request.services, request.broker(), &request.names[0]);
-        let (operation, change) =
-            LetterChoice { discards, ..LetterChoice::default() }.permission_and_change();
+        let (operation, change) = LetterChoice::permission_and_change(discards);
         request.check(operation, ResourceKind::Group, group)?;
         let Chosen { letters, all, dry_run, bounds, other_groups } =
             if request.body.is_empty() { Chosen::default() } else { parse_json(&request.body)? };
@@ -135,7 +135,7 @@ async fn handle(request: Request, discards: bool) -> Answer {
         }
         let letters: Option<Vec<LetterPlace>> =
             letters.map(|all| all.into_iter().map(|it| (it.partition, it.offset)).collect());
-        let named = BTreeSet::from_iter(letters.iter().flatten()).len();
+        let named = letters.as_ref().map(|it| BTreeSet::from_iter(it).len());
         let choice = LetterChoice { discards, letters, bounds, other_groups };
         if all == choice.letters.is_some() && (all || discards) {
             return Err(Error::invalid("give either letters, or all: true"));
@@ -194,18 +194,23 @@ async fn handle(request: Request, discards: bool) -> Answer {
                 json!({ "sent": sent, "skipped": skipped, "more": has_more, "other_partitions": others })
             }
         };
-        let unhandled = named.saturating_sub(sent.saturating_add(discarded).saturating_add(skipped));
-        let (status, error) = match (skipped, unhandled, others) {
-            (0, 0, _) => return Ok(missing.reply(answer)),
-            (1.., _, _) => (StatusCode::CONFLICT, format!("{SKIPPED}: {skipped}")),
-            (_, _, 0) => (
+        let handled = sent.saturating_add(discarded).saturating_add(skipped);
+        let unhandled = named.map(|it| it.saturating_sub(handled));
+        let unfinished = |why: &str| {
+            let done = if discards { "discarded" } else { "sent" };
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{why}; letters {done} so far: {handled}; try again"))
+        };
+        let (status, error) = match unhandled {
+            _ if skipped > 0 => (StatusCode::CONFLICT, format!("{SKIPPED}: {skipped}")),
+            None | Some(1..) if others > 0 => {
+                unfinished("a partition of the dead-letter topic has no leader")
+            }
+            Some(unhandled @ 1..) => (
                 StatusCode::NOT_FOUND,
                 format!("letters that do not exist, or were retried or discarded before: {unhandled}"),
             ),
-            _ => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "a partition of the dead-letter topic has no leader; try again".into(),
-            ),
+            _ if has_more => unfinished("more letters are left than one request can handle"),
+            _ => return Ok(missing.reply(answer)),
         };
         answer["error"] = error.into();
         Ok(missing.reply(answer).with_status(status))

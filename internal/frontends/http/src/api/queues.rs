@@ -173,7 +173,13 @@ pub(crate) async fn purge(request: Request) -> Answer {
         }
         request.services.renew_groups().await;
         let left = purged.partitions.saturating_sub(purged.purged_partitions);
-        Ok(others.missing.reply(json!({ "purged": purged.jobs, "other_partitions": left })))
+        let mut answer = json!({ "purged": purged.jobs, "other_partitions": left });
+        if left == 0 {
+            return Ok(others.missing.reply(answer));
+        }
+        let why = "a partition has no leader, or is not in the plan";
+        answer["error"] = format!("{why}; jobs skipped so far: {}; try again", purged.jobs).into();
+        Ok(others.missing.reply(answer).with_status(StatusCode::SERVICE_UNAVAILABLE))
     }))
     .await?
 }
@@ -196,7 +202,8 @@ async fn plan_purge(request: &Request) -> Answer {
 pub(crate) async fn delete(request: Request) -> Answer {
     complete(Box::pin(async move {
         let (broker, groups, queue) = (request.broker(), &request.services.groups, &request.names[0]);
-        let (Deletion { topics, dry_run, confirm }, check) = (parse_json(&request.body)?, checker(&request));
+        let Deletion { topics, dry_run, confirm } = parse_json(&request.body)?;
+        let check = checker(&request);
         check_coordinates(&request, queue)?;
         let confirm = confirm.unwrap_or(Confirm::Any(true));
         if dry_run || confirm.needs_plan() {

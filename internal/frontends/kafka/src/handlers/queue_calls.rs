@@ -251,7 +251,7 @@ async fn list_letters(context: &Context, group: &str, limit: usize) -> Result<Va
 }
 
 async fn plan_letters(context: &Context, group: &str, discards: bool) -> Result<Value, CallError> {
-    let (operation, _) = LetterChoice { discards, ..LetterChoice::default() }.permission_and_change();
+    let (operation, _) = LetterChoice::permission_and_change(discards);
     require(context, operation, ResourceKind::Group, group)?;
     let check = checker(context);
     let sees = |id: &str| context.allows_silently(Operation::Describe, ResourceKind::Group, id);
@@ -269,7 +269,7 @@ async fn plan_letters(context: &Context, group: &str, discards: bool) -> Result<
 }
 
 async fn handle_letters(context: Context, group: String, choice: LetterChoice) -> Result<Value, CallError> {
-    let (operation, change) = choice.permission_and_change();
+    let (operation, change) = LetterChoice::permission_and_change(choice.discards);
     require(&context, operation, ResourceKind::Group, &group)?;
     let broker = context.broker();
     let check = |operation, name: &str| checker(&context)(operation, ResourceKind::Topic, name);
