@@ -195,6 +195,7 @@ fn missed_records_and_a_new_source_topic_are_noticed_after_a_restart() {
         for command in 'run --until-equal' 'switch --quiet-for 1ms' 'switch-group early' 'switch-group late'; do mirror $command >out 2>&1; echo $? $(grep ^ottla out); done
         mirror status -o plain 2>err; echo $?; mirror switch --quiet-for 1ms --accept-loss 2>&1 | tail -1
         mirror status --accept-loss >out
+        (start; eventually 'grep ^Caught log'; trap - EXIT; kill $pid; wait); grep -c equal log; grep -m1 ^Caught log
         { to topic delete-records t --before 10 --yes; from topic delete t --yes; from topic create t -p 1; } >out
         seq 15 | from produce t -q; once; to group delete ottla-mirror --yes >out; once",
 "6 ottla: the target lacks 3 offsets of partition 0 of topic t, which the source deleted before they were copied
@@ -204,6 +205,8 @@ fn missed_records_and_a_new_source_topic_are_noticed_after_a_restart() {
 t\tt\t1\t0\tincomplete\n6
 The target has everything that the source still has, but see the warnings above.[..]
 warning: partition 0 of topic t: the source deleted 3 offsets before they were copied
+0
+Caught up, but incomplete: offsets lost 3, topics 1, [..]
 problem: [..] the target has the copy of another topic.[..]
 problem: [..] nothing shows that the target is a copy.[..]
 [exit 1]");

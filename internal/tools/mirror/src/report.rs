@@ -32,12 +32,17 @@ pub struct Summary {
     /// Those of them that have a conflict.
     pub conflicts: usize,
     pub problems: u64,
+    /// The offsets that the source deleted before they were copied.
+    pub missed: i64,
+    /// Whether offsets are missed, and the user has not accepted that.
+    pub has_loss: bool,
     /// Why the mirror must end.
     pub refusal: Option<Failure>,
 }
 
 impl Summary {
-    pub fn is_equal(&self) -> bool {
+    /// Whether the target has everything that the source still has.
+    pub fn is_caught_up(&self) -> bool {
         self.topics > 0 && self.lag == Some(0) && self.stopped == 0 && self.problems == 0
     }
 }
@@ -49,16 +54,16 @@ pub struct Reporter {
     last: (Instant, u64, u64),
     /// The last printed line, and its time.
     printed: Option<(String, Instant)>,
-    has_been_equal: bool,
+    has_caught_up: bool,
 }
 
 impl Reporter {
     pub fn new(format: Format) -> Self {
-        Self { format, last: (Instant::now(), 0, 0), printed: None, has_been_equal: false }
+        Self { format, last: (Instant::now(), 0, 0), printed: None, has_caught_up: false }
     }
 
     pub fn report(&mut self, summary: &Summary, copied: &Copied) -> Result {
-        let &Summary { topics, partitions, groups, lag, stopped, problems, .. } = summary;
+        let &Summary { topics, partitions, groups, lag, stopped, problems, missed, .. } = summary;
         let lag = lag.filter(|_| summary.unknown_topics == 0);
         let (records, bytes, seconds) =
             (copied.records.get(), copied.bytes.get(), self.last.0.elapsed().as_secs_f64());
@@ -67,7 +72,7 @@ impl Reporter {
         self.last = (Instant::now(), records, bytes);
         if self.format == Format::Json {
             let line = json!({
-                "equal": summary.is_equal(), "lag": lag, "records": records, "bytes": bytes,
+                "equal": summary.is_caught_up() && !summary.has_loss, "lag": lag, "records": records, "bytes": bytes,
                 "records_per_second": record_rate, "bytes_per_second": byte_rate,
                 "topics": topics, "partitions": partitions, "groups": groups,
                 "stopped_partitions": stopped, "problems": problems,
@@ -75,7 +80,10 @@ impl Reporter {
             return terminal::print(&format!("{line}\n"));
         }
         let mut line = match lag {
-            _ if summary.is_equal() => format!("Both sides are equal: topics {topics}, groups {groups}"),
+            _ if summary.is_caught_up() && missed > 0 => {
+                format!("Caught up, but incomplete: offsets lost {missed}, topics {topics}, groups {groups}")
+            }
+            _ if summary.is_caught_up() => format!("Both sides are equal: topics {topics}, groups {groups}"),
             Some(lag) => format!("Copying: lag {lag}"),
             None => "Waiting: lag unknown".into(),
         };
@@ -89,8 +97,8 @@ impl Reporter {
         if summary.held_back.is_some() {
             line += ", transactions are open";
         }
-        let is_news = summary.is_equal() && !self.has_been_equal;
-        self.has_been_equal |= is_news;
+        let is_news = summary.is_caught_up() && !self.has_caught_up;
+        self.has_caught_up |= is_news;
         terminal::clear_progress();
         match &self.printed {
             Some((printed, _)) if *printed == line => {}

@@ -123,7 +123,7 @@ impl Rounds<'_> {
                     last_reason = reason;
                 }
             }
-            if self.flags.until_equal && summary.is_equal() {
+            if self.flags.until_equal && summary.is_caught_up() {
                 let progresses = self.copied.progresses.borrow().clone();
                 let groups = groups::find(self.mirror, &progresses, Occasion::Switch).await?;
                 return switch::finish(self.mirror, &self.ready, &progresses, groups).await;
@@ -175,6 +175,7 @@ impl Rounds<'_> {
         let (lag, held_back) = self.lag(&progresses).await?;
         mirror.notes.check(self.copy_groups(&progresses).await);
         let partitions = topics.values().map(|it| it.source.partitions as usize).sum();
+        let loss = switch::loss(mirror, &progresses);
         Ok(Summary {
             topics: topics.len(),
             unknown_topics,
@@ -185,7 +186,9 @@ impl Rounds<'_> {
             stopped: partitions.saturating_sub(self.copied.running.borrow().len()),
             conflicts: self.conflicts.partitions(),
             problems: 0,
-            refusal: switch::loss(mirror, &progresses).filter(|_| self.flags.until_equal && lag == Some(0)),
+            missed: progresses.values().map(|it| it.missed).fold(0, i64::saturating_add),
+            has_loss: loss.is_some(),
+            refusal: loss.filter(|_| self.flags.until_equal && lag == Some(0)),
         })
     }
 
