@@ -8,8 +8,12 @@ use std::{
 };
 
 use ottla_client::{
-    Admin,
-    admin::{Acl, AclFilter, AclOperation, AclPermission, AclResourceType, ScramMechanism, UserChange},
+    Admin, ErrorKind, KafkaBuilder,
+    admin::{
+        Acl, AclFilter, AclOperation, AclPermission, AclResourceType, ScramMechanism, UserChange,
+        UserDescription,
+    },
+    config::Sasl,
 };
 use ottla_lean::LeanSort;
 use ottla_security::{CLUSTER, Flaw, check_user_name};
@@ -114,6 +118,8 @@ pub enum Outcome {
     Added(String),
     /// This user has a new password.
     Changed(String),
+    /// This user had the password already.
+    Unchanged(String),
     /// This user had so many connections.
     Disconnected(String, usize),
     /// This user may do nothing.
@@ -142,6 +148,7 @@ impl Outcome {
         let (done, name) = match self {
             Self::Added(name) => ("Added", name),
             Self::Changed(name) => ("Changed the password of", name),
+            Self::Unchanged(name) => ("Kept the password and the connections of", name),
             Self::Locked(name) => ("Locked out", name),
             Self::Removed(name) => ("Removed", name),
             Self::Disconnected(name, count) => {
@@ -188,8 +195,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
     let users = admin.list_users().await?;
     let outcome = match command {
         Command::Add { name, rotate, program } => {
-            let exists = users.iter().any(|it| it.name == name);
-            return add(name, exists, rotate, program, admin, context).await;
+            let present = users.iter().find(|it| it.name == name);
+            return add(name, present, rotate, program, admin, context).await;
         }
         Command::List => {
             let users = users.into_iter().map(|user| {
@@ -274,13 +281,18 @@ async fn disconnect(name: &str, admin: &Admin, context: &Context) -> Result<Opti
 /// Closes the connections of a user who has just got a new password.
 pub(crate) async fn end_old_logins(admin: &Admin, name: &str) -> Result {
     let ended = operator::call_any::<Ended>(admin, &json!({ "end_logins": name })).await;
-    let within = |failure: Failure| failure.within(&format!("{name} has its new password"));
+    // A repeated command would find the password unchanged, and close nothing.
+    let within = |failure: Failure| {
+        failure
+            .within(&format!("{name} has its new password"))
+            .hint("`ottla user disconnect` closes the connections.")
+    };
     match ended.map_err(within)? {
         Some(Ended { older_broker: None }) => {}
         Some(Ended { older_broker: Some(broker) }) => {
             let failure =
                 Failure::other(format!("broker {broker} is older, and keeps the user's connections"));
-            return Err(within(failure).hint("`ottla user disconnect` closes them."));
+            return Err(within(failure));
         }
         None => terminal::note(&format!(
             "warning: the broker is Kafka or an older Ottla, so the connections of {name} stay open."
@@ -316,13 +328,14 @@ async fn deny_everything(name: &str, consent: terminal::Consent, admin: &Admin) 
 
 async fn add(
     name: String,
-    exists: bool,
+    present: Option<&UserDescription>,
     rotate: bool,
     flags: ProgramFlags,
     admin: &Admin,
     context: &Context,
 ) -> Result {
     let ProgramFlags { client_config, ask_password, topic: topics, group: groups, consent } = flags;
+    let exists = present.is_some();
     let grant = (!topics.is_empty()).then(|| Grant::new(&name, client_config, topics, groups)).transpose()?;
     if let Some(grant) = &grant {
         grant.check_names(admin).await?;
@@ -342,7 +355,8 @@ async fn add(
         None => None,
     };
     terminal::clear_progress();
-    let password = if config.is_none() || ask_password {
+    let reads_password = config.is_none() || ask_password;
+    let password = if reads_password {
         password::read(&terminal::escaped(&name)).map_err(Failure::usage)?
     } else {
         if exists {
@@ -350,8 +364,13 @@ async fn add(
         }
         password::generate().map_err(Failure::other)?
     };
+    let is_unchanged = match present.filter(|_| reads_password && !rotate) {
+        Some(user) => matches!(try_password(context, user, &password).await, Ok(Some(true))),
+        None => false,
+    };
+    // Even an unchanged password is set, because a mechanism may lack it.
     set_password(admin, &name, &password, &MECHANISMS.map(|it| it.0)).await?;
-    if exists && !rotate {
+    if exists && !rotate && !is_unchanged {
         // A failure must not keep the command from printing a generated password.
         context.check(end_old_logins(admin, &name).await);
     }
@@ -362,7 +381,11 @@ async fn add(
         );
     }
     // The password is printed before the permissions can fail, because nobody can read it later.
-    let outcome = if exists { Outcome::Changed(name.clone()) } else { Outcome::Added(name.clone()) };
+    let outcome = match present {
+        None => Outcome::Added(name.clone()),
+        Some(_) if is_unchanged => Outcome::Unchanged(name.clone()),
+        Some(_) => Outcome::Changed(name.clone()),
+    };
     let done = outcome.clone().render(Format::Table).trim_end().to_owned();
     match config.as_ref().map(|config| config.render(&name, &password)) {
         None => terminal::print(&outcome.render(context.format)).map_err(|failure| {
@@ -408,6 +431,32 @@ fn protect_output() {
         // Some file systems have no permissions.
         let _ = output.set_permissions(Permissions::from_mode(0o600));
     }
+}
+
+/// Whether a user has this password. No broker reveals one, so this logs in as the user. `None` if that is not possible.
+pub(crate) async fn try_password(
+    context: &Context,
+    user: &UserDescription,
+    password: &str,
+) -> Result<Option<bool>> {
+    if !context.property("security.protocol").is_some_and(|it| it.to_uppercase().contains("SASL")) {
+        return Ok(None);
+    }
+    let mut verdict = None;
+    for mechanism in user.credentials.iter().filter_map(|it| it.mechanism) {
+        let login = match mechanism {
+            ScramMechanism::Sha256 => Sasl::scram_sha_256(&user.name, password),
+            _ => Sasl::scram_sha_512(&user.name, password),
+        };
+        match KafkaBuilder::from(context.config(&[], &[])?.with_sasl(login)).connect().await {
+            Ok(_) => verdict = Some(true),
+            Err(error) if error.kind() != ErrorKind::Auth => return Err(error.into()),
+            Err(error) if error.code_name() == Some("SASL_AUTHENTICATION_FAILED") => return Ok(Some(false)),
+            // The listener does not offer this mechanism.
+            Err(_) => {}
+        }
+    }
+    Ok(verdict)
 }
 
 pub(crate) async fn set_password(

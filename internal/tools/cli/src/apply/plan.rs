@@ -3,13 +3,11 @@
 use futures_util::{StreamExt, stream};
 use ottla_cli_base::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
-    Admin, ErrorKind, KafkaBuilder,
+    Admin, ErrorKind,
     admin::{
         Acl, AclFilter, AclOperation, AclPermission, AclResourceType, ConfigChanges, ConfigDescription,
-        ConfigResource, NewTopic, QuotaChanges, QuotaEntity, ScramMechanism, TopicDescription,
-        UserDescription,
+        ConfigResource, NewTopic, QuotaChanges, QuotaEntity, TopicDescription, UserDescription,
     },
-    config::Sasl,
 };
 use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
@@ -27,7 +25,7 @@ use crate::{
     lookup::{self, ORDER_VIEW},
     queue::create::{LETTERS_TOPIC, WORK_QUEUE, choose_letters, warn_of_compaction},
     terminal::note,
-    user::{MECHANISMS, check_new_user},
+    user::{MECHANISMS, check_new_user, try_password},
 };
 
 const LOGINS_IN_FLIGHT_MAX: usize = 4;
@@ -308,29 +306,11 @@ impl Planner<'_> {
         Ok(steps)
     }
 
-    /// No broker reveals a password, so this logs in as the user. `None` if that is not possible.
+    /// Whether the user has the file's password. `None` if that is unknown.
     async fn has_password(&self, user: &User, present: Option<&UserDescription>) -> Result<Option<bool>> {
         let Some(present) = present.filter(|_| !self.set_passwords) else { return Ok(Some(false)) };
-        let has_sasl =
-            self.context.property("security.protocol").is_some_and(|it| it.to_uppercase().contains("SASL"));
-        let Some(password) = user.password.as_ref().ok().filter(|_| has_sasl) else { return Ok(None) };
-        let mut verdict = None;
-        for mechanism in present.credentials.iter().filter_map(|it| it.mechanism) {
-            let login = match mechanism {
-                ScramMechanism::Sha256 => Sasl::scram_sha_256(&user.name, password),
-                _ => Sasl::scram_sha_512(&user.name, password),
-            };
-            match KafkaBuilder::from(self.context.config(&[], &[])?.with_sasl(login)).connect().await {
-                Ok(_) => verdict = Some(true),
-                Err(error) if error.kind() != ErrorKind::Auth => return Err(error.into()),
-                Err(error) if error.code_name() == Some("SASL_AUTHENTICATION_FAILED") => {
-                    return Ok(Some(false));
-                }
-                // The listener does not offer this mechanism.
-                Err(_) => {}
-            }
-        }
-        Ok(verdict)
+        let Ok(password) = &user.password else { return Ok(None) };
+        try_password(self.context, present, password).await
     }
 
     async fn acls(&self, wanted: &SortedMap<Acl, usize>) -> Result<Vec<Step>> {
