@@ -84,15 +84,16 @@ fn start_queue(broker: &TestBroker, name: &str, start_offset: i64) {
     assert!(broker.client().call(0, &request).error_code.is_none());
 }
 
-fn start_machine(image: MachineImage) -> SimMachine {
+/// Starts a broker with a disk of 32 MiB, and a disk limit of half of that.
+pub fn start_machine(image: MachineImage, settings: &[&str], options: Options) -> SimMachine {
     let options = Options {
         retention_disk_percent: Some(50),
         wal_file_bytes: 1 << 20,
         wal_max: Some(4 << 20),
         arena_bytes: 8 << 20,
-        ..Default::default()
+        ..options
     };
-    let machine = SimMachine::start(image, &options, &Setup { settings: &SETTINGS, ..Setup::default() });
+    let machine = SimMachine::start(image, &options, &Setup { settings, ..Setup::default() });
     machine.disk().set_size(32 << 20);
     machine
 }
@@ -100,7 +101,7 @@ fn start_machine(image: MachineImage) -> SimMachine {
 #[test]
 fn a_stopped_group_keeps_its_records_across_a_restart_and_only_its_topic_is_refused() {
     simulate(1, |seed| {
-        let machine = start_machine(MachineImage::default());
+        let machine = start_machine(MachineImage::default(), &SETTINGS, Options::default());
         let broker = machine.broker();
         let start = |broker: &TestBroker| {
             broker.broker().topics().named("orders").unwrap().partitions[0].bounds().log_start
@@ -118,7 +119,8 @@ fn a_stopped_group_keeps_its_records_across_a_restart_and_only_its_topic_is_refu
         assert!(status == 503 && text.contains("log.retention.disk.percent"), "{status} {text}");
 
         let recording = machine.stop();
-        let machine = start_machine(recording.cut(*recording.steps().last().unwrap(), seed, NOTHING));
+        let image = recording.cut(*recording.steps().last().unwrap(), seed, NOTHING);
+        let machine = start_machine(image, &SETTINGS, Options::default());
         let broker = machine.broker();
         // The restart may have freed some files of the write-ahead log.
         until(|| {

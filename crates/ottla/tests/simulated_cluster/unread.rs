@@ -18,10 +18,13 @@ use ottla_protocol::{
 use ottla_simulator::simulate;
 use ottla_storage::{Random, SHARDS, SeededRandom, conditions::CaseSize};
 use ottla_storage_cluster::Options;
-use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine, TestBroker};
+use ottla_testing_internal::{MachineImage, NOTHING, SimMachine, TestBroker};
 use serde_json::{Value, json};
 
-use super::site::{Member, Site, call, until};
+use super::{
+    disk_limit::start_machine,
+    site::{Member, Site, call, until},
+};
 
 const SETTINGS: [&str; 4] = [
     "http.listen=127.0.0.1:0",
@@ -64,17 +67,9 @@ struct Run {
 
 impl Brokers {
     fn machine(image: MachineImage) -> Self {
-        let options = ottla_storage_local::Options {
-            retention_interval: Duration::from_secs(1),
-            retention_disk_percent: Some(50),
-            wal_file_bytes: 1 << 20,
-            wal_max: Some(4 << 20),
-            arena_bytes: 8 << 20,
-            ..Default::default()
-        };
-        let machine = SimMachine::start(image, &options, &Setup { settings: &SETTINGS, ..Setup::default() });
-        machine.disk().set_size(32 << 20);
-        Self::One(machine.into())
+        let options =
+            ottla_storage_local::Options { retention_interval: Duration::from_secs(1), ..Default::default() };
+        Self::One(start_machine(image, &SETTINGS, options).into())
     }
 
     fn cluster(site: Site, mut members: Vec<Member>, id: i32) -> Self {

@@ -1,6 +1,9 @@
 //! The services that all parts of the engine use. They know no topics, users, groups or queues.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+};
 
 use ottla_budget::{Budget, Headroom, RAISE_BUDGET};
 use ottla_records::TimestampMs;
@@ -57,7 +60,7 @@ impl Env {
     /// Brings the next review of the groups forward, if a disk limit depends on it.
     pub(crate) fn renew_disk_holds(&self) {
         if self.settings().retention_disk_percent.is_some() {
-            self.reviews.are_holds_outdated.store(true, std::sync::atomic::Ordering::Release);
+            self.reviews.are_holds_outdated.store(true, Ordering::Release);
             self.metrics.timer.review_due.notify_one();
         }
     }

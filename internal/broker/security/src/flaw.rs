@@ -3,7 +3,7 @@
 
 use std::{fmt, net::IpAddr};
 
-use crate::{MQTT_FILTER_PREFIX, MQTT_PREFIX, Network, Pattern, is_mqtt_name, subject};
+use crate::{MQTT_FILTER_PREFIX, MQTT_PREFIX, MQTT_WILDCARDS, Network, Pattern, is_mqtt_name, subject};
 
 /// The reason why a permission matches no request. Its text also says how to fix that.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -89,10 +89,10 @@ impl fmt::Display for Flaw {
     }
 }
 
-/// Whether a name has a part that works only in a filter. Other names may belong to subjects of the registry.
+/// Whether a name that is no filter has a wildcard as a whole level. Elsewhere, such a character may belong to a subject of the registry.
 fn has_idle_wildcard(name: &str) -> bool {
     let levels = name.strip_prefix(MQTT_PREFIX).unwrap_or(name);
-    !name.starts_with(MQTT_FILTER_PREFIX) && levels.split('/').any(|it| matches!(it, "+" | "#" | "{client}"))
+    !name.starts_with(MQTT_FILTER_PREFIX) && levels.split('/').any(|it| MQTT_WILDCARDS.contains(&it))
 }
 
 #[cfg(test)]

@@ -40,13 +40,13 @@ pub use plain::{InvalidPlain, PlainMessage};
 pub use quota::{QuotaChange, QuotaEntity, QuotaKind, Quotas};
 pub use quota_usage::{Bucket, QuotaUsage};
 pub use resource::{
-    CLUSTER, MQTT_FILTER_PREFIX, MQTT_PREFIX, Operation, Pattern, ResourceKind, is_mqtt_name,
+    CLUSTER, MQTT_FILTER_PREFIX, MQTT_PREFIX, MQTT_WILDCARDS, Operation, Pattern, ResourceKind, is_mqtt_name,
 };
 pub use scram::{
     ClientFirst, Credential, Exchange, ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN, Mechanism,
     ScramError, text_salt,
 };
+pub use subject::is_certificate_subject;
 
 /// The user of clients that do not authenticate.
 pub const ANONYMOUS: &str = "ANONYMOUS";
-pub use subject::is_certificate_subject;

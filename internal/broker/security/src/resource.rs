@@ -4,6 +4,8 @@
 pub const MQTT_PREFIX: &str = "mqtt:";
 /// In the name of a topic, this comes before an MQTT filter.
 pub const MQTT_FILTER_PREFIX: &str = "mqtt+:";
+/// The levels that work only in an MQTT filter.
+pub const MQTT_WILDCARDS: [&str; 3] = ["+", "#", "{client}"];
 /// The name of the cluster in permissions.
 pub const CLUSTER: &str = "kafka-cluster";
 

@@ -1,8 +1,19 @@
 //! The plan for the reset of a group or a queue. The command line and HTTP gather the facts, and this module decides.
-//!
-//! A reset covers all partitions of its topics, because consumers commit nothing where they have read nothing.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
+
+/// What a reset covers: the topics or partitions that the user has named, or else each whole topic in which the group has an offset.
+/// The partitions with an offset would be too few, because consumers commit nothing where they have read nothing.
+pub fn scope<'a, Selection>(
+    named: Vec<Selection>,
+    topics_with_offsets: impl Iterator<Item = &'a str>,
+    whole_topic: impl Fn(&'a str) -> Selection,
+) -> Vec<Selection> {
+    if !named.is_empty() {
+        return named;
+    }
+    BTreeSet::from_iter(topics_with_offsets).into_iter().map(whole_topic).collect()
+}
 
 /// A group in one partition, before the reset.
 pub struct Standing {

@@ -5,7 +5,9 @@ use ottla_client::{
     admin::{Acl, AclOperation, AclResourceType},
 };
 use ottla_lean::SortedSet;
-use ottla_security::{MQTT_FILTER_PREFIX, MQTT_PREFIX, Operation, Pattern, Permission, ResourceKind};
+use ottla_security::{
+    MQTT_FILTER_PREFIX, MQTT_PREFIX, MQTT_WILDCARDS, Operation, Pattern, Permission, ResourceKind,
+};
 
 use crate::{
     acl,
@@ -102,8 +104,9 @@ fn mqtt_name(given: &str) -> Result<String> {
         return Err(Failure::usage(format!("{given:?} is no MQTT topic or filter"))
             .hint("Write a topic such as sensors/door, or a filter such as 'sensors/#'."));
     }
+    // A wildcard inside a level counts too, so that the check below refuses it.
     let is_filter =
-        given.starts_with(MQTT_FILTER_PREFIX) || topic.contains(['+', '#']) || topic.contains("{client}");
+        given.starts_with(MQTT_FILTER_PREFIX) || MQTT_WILDCARDS.iter().any(|it| topic.contains(it));
     let name = format!("{}{topic}", if is_filter { MQTT_FILTER_PREFIX } else { MQTT_PREFIX });
     // The broker would refuse an invalid filter only after the user has its password.
     check_mqtt_filter(&name, false)?;

@@ -85,7 +85,9 @@ impl Mark {
         self.handled.sort_by_key(|it| it.start);
         self.handled.dedup_by(|next, kept| {
             let touches = kept.end >= next.start;
-            kept.end = if touches { kept.end.max(next.end) } else { kept.end };
+            if touches {
+                kept.end = kept.end.max(next.end);
+            }
             touches
         });
         self.advance(self.offsets.start);

@@ -11,7 +11,7 @@ use ottla_engine::{
     queue_admin::{check_has_no_marks, check_no_job_is_held},
     rules::{Operation, ResourceKind},
 };
-use ottla_health::reset::{Change, Move, Standing};
+use ottla_health::reset::{Change, Move, Standing, scope};
 use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_storage::{OffsetKey, OffsetRow, Shard};
@@ -255,19 +255,18 @@ impl Reset {
         positions: &'a [Position],
         find: FindTopic<'_>,
     ) -> Result<Vec<Current<'a>>, Error> {
-        let mut names = match self.topic.as_deref() {
-            Some(name) => vec![name],
+        let named = match self.topic.as_deref() {
+            Some(name) => vec![(name, self.partition)],
             None if self.partition.is_some() => return Err(Error::invalid("a partition needs a topic")),
             None if positions.is_empty() => {
                 return Err(Error::invalid("the group has no offsets; name a topic"));
             }
-            None => positions.iter().map(|it| &*it.topic).collect(),
+            None => Vec::new(),
         };
-        names.dedup();
         let known: HashMap<_, _> = positions.iter().map(|it| ((&*it.topic, it.partition), it)).collect();
         let mut all = Vec::new();
-        for name in names {
-            let selected = partitions::select(&*find(name)?, self.partition)?;
+        for (name, partition) in scope(named, positions.iter().map(|it| &*it.topic), |name| (name, None)) {
+            let selected = partitions::select(&*find(name)?, partition)?;
             all.extend(selected.map(|index| (name, index, known.get(&(name, index)).copied())));
         }
         Ok(all)

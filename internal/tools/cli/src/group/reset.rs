@@ -5,7 +5,7 @@ use std::{ops::Range, path::PathBuf};
 use ottla_client::{Admin, admin::GroupOffsets};
 use ottla_health::{
     lag::records_behind,
-    reset::{Change, Move, Standing},
+    reset::{Change, Move, Standing, scope},
 };
 
 use super::{
@@ -205,9 +205,9 @@ async fn wanted(admin: &Admin, flags: &Flags, committed: &GroupOffsets) -> Resul
         selected(admin, &selections(&offsets)).await?;
         return Ok(offsets.into_iter().map(|(partition, offset)| (partition, Move::To(offset))).collect());
     }
-    let own = selections(committed).into_iter().map(|it| Selection { partitions: Vec::new(), ..it });
-    let partitions =
-        selected(admin, &if flags.topic.is_empty() { own.collect() } else { flags.topic.clone() }).await?;
+    let whole_topic = |topic: &str| Selection { topic: topic.into(), partitions: Vec::new() };
+    let scope = scope(flags.topic.clone(), committed.keys().map(|it| &*it.0), whole_topic);
+    let partitions = selected(admin, &scope).await?;
     let moves = match flags.target.to {
         Some(position) => position.offsets(admin, &partitions).await?.into_iter().map(Move::To).collect(),
         None => vec![Move::By(flags.target.shift_by.unwrap_or(0)); partitions.len()],

@@ -34,6 +34,7 @@ pub(super) async fn run(admin: &Admin, flags: DeleteRecords, context: &Context) 
     );
     let kept_from = |topic: &str, number| match cuts.get(&(topic.into(), number)) {
         Some(RecordsToDelete::Before(offset)) => Some(*offset),
+        // A partition without a cut keeps everything, except in a view whose topic is emptied.
         None if topic == flags.topic || flags.before != Position::End => Some(0),
         _ => None,
     };

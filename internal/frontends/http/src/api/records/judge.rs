@@ -94,7 +94,8 @@ impl Judge {
         if self.unchecked_bytes > CHECK_BYTES {
             (self.unchecked_bytes, self.is_late) = (0, self.deadline.has_passed());
         }
-        (self.decoder.lacks_memory, self.decoder.is_unparsed) = (false, false);
+        self.decoder.lacks_memory = false;
+        self.decoder.is_unparsed = false;
         self.decoder.is_undecoded = false;
         self.decoder.begin(record);
         let matches = !self.is_late && self.query.matches(&view, &mut self.decoder);

@@ -1,6 +1,9 @@
 //! The parameters of a search, and its cursor.
 
-use std::{fmt::Write, str::FromStr};
+use std::{
+    fmt::{Display, Write},
+    str::FromStr,
+};
 
 use ottla_engine::{Topic, read::Isolation};
 use ottla_records::{TimestampMs, TopicId};
@@ -261,11 +264,13 @@ fn conditions(query: &Query) -> Result<ottla_search::Query, Error> {
 }
 
 fn time(query: &Query, name: &str) -> Result<Option<TimestampMs>, Error> {
-    let wrong = |cause| Error::invalid(format!("the parameter {name} is wrong; {cause}"));
-    query.text(name).map(|text| parse_time(text).map(TimestampMs).map_err(wrong)).transpose()
+    query.text(name).map(|text| parse_time(text).map(TimestampMs)).transpose().map_err(|it| wrong(name, it))
 }
 
 fn parsed<T: FromStr<Err = String>>(query: &Query, name: &str) -> Result<Option<T>, Error> {
-    let wrong = |cause| Error::invalid(format!("the parameter {name} is wrong; {cause}"));
-    query.text(name).map(str::parse).transpose().map_err(wrong)
+    query.text(name).map(str::parse).transpose().map_err(|it| wrong(name, it))
+}
+
+fn wrong(name: &str, cause: impl Display) -> Error {
+    Error::invalid(format!("the parameter {name} is wrong; {cause}"))
 }
