@@ -169,8 +169,7 @@ fn a_removal_opens_no_topic_and_takes_nothing_from_other_users() {
 
 #[test]
 fn an_unchanged_password_disconnects_nobody() {
-    let mut web = Web::start_in(dir(), &["--listen=SASL_PLAINTEXT://127.0.0.1:0", ARGS[1], ARGS[2]]);
-    web.log_in("admin", "secret");
+    let web = Web::start_in(dir(), &["--listen=SASL_PLAINTEXT://127.0.0.1:0", ARGS[1], ARGS[2]]);
     let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=admin -X sasl.password=secret";
     let add = |password: &str, expected: &str| {
         let script = format!("echo {password} | ottla user add sam --topic mqtt:pay {login} 2>log");
@@ -179,7 +178,6 @@ fn an_unchanged_password_disconnects_nobody() {
     add("old", "Added sam.");
     let mut device = Client::connect(address(&web.broker), &hello("sam", "old", "a"));
     add("old", "Kept the password and the connections of sam.");
-    assert_eq!(web.call("PATCH", "/api/v1/users/sam", &json!({"password": "old"})).0, 200);
     device.subscribe("pay", 1);
     add("new", "Changed the password of sam.");
     assert_eq!(device.receive(), Got::Disconnect(0x87));

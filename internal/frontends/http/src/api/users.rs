@@ -71,9 +71,8 @@ pub(crate) async fn change(request: Request) -> Answer {
         return Err(Error::invalid("the name of a user cannot change"));
     };
     complete(Box::pin(async move {
-        let keeps_connections = rotate || has_password(&request, &name, password.clone()).await?;
         set_password(&request, &name, password).await?;
-        if keeps_connections { done() } else { end_old_logins(&request, name).await }
+        if rotate { done() } else { end_old_logins(&request, name).await }
     }))
     .await?
 }
@@ -95,13 +94,6 @@ fn find(request: &Request) -> Result<String, Error> {
 
 fn mechanisms(request: &Request, name: &str) -> Vec<Mechanism> {
     Mechanism::ALL.into_iter().filter(|it| request.broker().security().has_password(name, *it)).collect()
-}
-
-/// Whether the user has this password, and no other.
-async fn has_password(request: &Request, name: &str, password: String) -> Result<bool, Error> {
-    let credential = |mechanism| request.broker().security().credential(name, mechanism);
-    let stored = Vec::from_iter(mechanisms(request, name).into_iter().map(credential));
-    Ok(spawn_blocking(move || stored.iter().all(|it| it.has_password(&password))).await?)
 }
 
 async fn set_password(request: &Request, name: &str, password: String) -> Answer {
