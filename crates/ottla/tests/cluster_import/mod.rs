@@ -1,6 +1,8 @@
 //! Tests `ottla cluster import`, and HTTP in a cluster, with the binary, Postgres and MinIO.
 
 mod access;
+mod ahead;
+mod check;
 mod http;
 mod import;
 mod mqtt;
@@ -8,3 +10,4 @@ mod operators;
 mod queues;
 mod schema_rows;
 pub(crate) mod site;
+mod transactions;

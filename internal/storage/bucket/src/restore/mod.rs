@@ -10,6 +10,7 @@
 //! | `download` | fetches the files of the catalog |
 //! | `topic` | opens a single topic, whose segments stay in the bucket |
 //! | `drill` | opens all topics in that way, and reads their records |
+//! | `unclaimed` | leaves the segments there too, for a tool that reads the directory itself |
 //! | `future_time` | warns of a time that has not come yet |
 //! | `log_ranges` | counts the offsets for `check` |
 //! | `check` | reads everything that any restore would need |
@@ -29,6 +30,7 @@ mod newer;
 mod progress;
 mod saved_chain;
 mod topic;
+mod unclaimed;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -59,14 +61,16 @@ pub use self::{
     error::RestoreError,
     progress::{Progress, patient},
     topic::{OpenTopic, open_topic},
+    unclaimed::{reading_options, without_segments},
 };
 use self::{
     directory::NewDirectory, download::Download, error::failed, later_access::LaterAccess,
     moment::RestoredMoment, progress::Unit,
 };
+pub(crate) use self::{directory::is_unfinished, newer::clean_stop};
 use crate::{
     bucket::Bucket,
-    claims::{Claim, check_kind},
+    claims::{Claim, ClaimError, check_kind},
     cuts::{Chain, CutId, Target, show_time},
 };
 
@@ -75,6 +79,8 @@ const LOSSES_MAX: usize = 20;
 
 /// Decides whether this start may serve data with this mark, or says why not.
 pub type Approval = Arc<dyn Fn(Option<&AccessMark>) -> Result<(), String> + Send + Sync>;
+
+type TakeClaim<'a> = &'a mut dyn FnMut() -> Result<Arc<Claim>, ClaimError>;
 
 #[derive(Clone, Default)]
 pub struct RestoreOptions {
@@ -109,9 +115,22 @@ pub fn take_over(
     bucket: &Bucket,
     restore: &RestoreOptions,
 ) -> Result<Restored, RestoreError> {
+    let claim = &mut || Claim::take_over(environment, dir, &patient(bucket, &restore.progress)).map(Arc::new);
+    take_over_with(environment, dir, options, bucket, restore, claim)
+}
+
+/// Like [`take_over`], but the caller takes the claim.
+pub(crate) fn take_over_with(
+    environment: &Environment,
+    dir: &Path,
+    options: &Options,
+    bucket: &Bucket,
+    restore: &RestoreOptions,
+    take_claim: TakeClaim<'_>,
+) -> Result<Restored, RestoreError> {
     let bucket = &patient(bucket, &restore.progress);
     let (run, moment) = Restore::begin((environment, options), dir, bucket, restore)?;
-    let restored = run.directory.watch(run.take_over(moment, options))?;
+    let restored = run.directory.watch(run.take_over(moment, options, take_claim))?;
     tracing::info!("took over {} and restored {restored}", bucket.url());
     for loss in &restored.lost {
         // No condition: readers and the scrubber raise one for the same damage.
@@ -172,14 +191,19 @@ impl<'a> Restore<'a> {
         self.finish(moment, None)
     }
 
-    fn take_over(&self, mut moment: RestoredMoment, options: &Options) -> Result<Restored, RestoreError> {
+    fn take_over(
+        &self,
+        mut moment: RestoredMoment,
+        options: &Options,
+        take_claim: TakeClaim<'_>,
+    ) -> Result<Restored, RestoreError> {
         let Self { environment, ref directory, bucket, options: restore } = *self;
         let mut later = LaterAccess::default();
         later.update(self, &mut moment)?;
         if let Some(approve) = &restore.approve {
             approve(moment.access.as_ref()).map_err(RestoreError::Refused)?;
         }
-        let claim = Claim::take_over(environment, directory.path, bucket)?;
+        let claim = take_claim()?;
         // Until now, a running broker could confirm further cuts, and let the base expire.
         let chain = Chain::find(bucket, restore.target)?;
         if chain.last() != moment.chain.last() {

@@ -1,12 +1,10 @@
 //! The state that a log's owner derives from its batches. Merged objects have no notes, so the log's row keeps it.
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_records::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerInstance, Sequence, TimestampMs,
-};
+use ottla_records::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use ottla_storage::{Aborted, OpenTransaction, ProducerBatch, ProducerEntry};
 
-use super::{FormatError, decode, encode, get_aborted, get_list, put_aborted, put_list};
+use super::{FormatError, decode, encode, get_aborted, get_list, get_open, put_aborted, put_list, put_open};
 
 /// The state of a log at some offset.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -28,11 +26,7 @@ impl LogState {
                 out.put_i32(epoch.0);
                 out.put_i64(first.0);
             });
-            put_list(out, &self.open, |out, open| {
-                out.put_i64(open.producer.id.0);
-                out.put_i16(open.producer.epoch.0);
-                out.put_i64(open.first.0);
-            });
+            put_list(out, &self.open, put_open);
             put_list(out, &self.aborted, put_aborted);
             put_list(out, &self.producers, |out, producer| {
                 out.put_i64(producer.producer_id.0);
@@ -58,10 +52,7 @@ impl LogState {
                 epochs: get_list(input, |input| {
                     Ok((LeaderEpoch(input.try_get_i32()?), Offset(input.try_get_i64()?)))
                 })?,
-                open: get_list(input, |input| {
-                    let producer = ProducerInstance::new(input.try_get_i64()?, input.try_get_i16()?);
-                    Ok(OpenTransaction { producer, first: Offset(input.try_get_i64()?) })
-                })?,
+                open: get_list(input, get_open)?,
                 aborted: get_list(input, get_aborted)?,
                 producers: get_list(input, get_producer)?,
             })

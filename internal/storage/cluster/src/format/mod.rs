@@ -3,19 +3,21 @@
 //! Each document is a version byte, lists that begin with their counts, and a CRC-32C. Numbers are big-endian.
 
 mod directory;
+mod earlier_copy;
 mod finding;
 mod log_state;
 pub(crate) mod plan;
 pub(crate) mod relayed;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use ottla_records::{Offset, ProducerId, crc::crc32c};
-use ottla_storage::Aborted;
+use ottla_records::{Offset, ProducerId, ProducerInstance, crc::crc32c};
+use ottla_storage::{Aborted, OpenTransaction};
 use thiserror::Error;
 
 pub(crate) use self::finding::Finding;
 pub use self::{
     directory::{Directory, Note, Run},
+    earlier_copy::EarlierCopy,
     log_state::LogState,
 };
 
@@ -86,6 +88,17 @@ fn get_aborted(input: &mut &[u8]) -> Result<Aborted, FormatError> {
         last: Offset(input.try_get_i64()?),
         last_stable: Offset(input.try_get_i64()?),
     })
+}
+
+fn put_open(out: &mut Vec<u8>, open: &OpenTransaction) {
+    out.put_i64(open.producer.id.0);
+    out.put_i16(open.producer.epoch.0);
+    out.put_i64(open.first.0);
+}
+
+fn get_open(input: &mut &[u8]) -> Result<OpenTransaction, FormatError> {
+    let producer = ProducerInstance::new(input.try_get_i64()?, input.try_get_i16()?);
+    Ok(OpenTransaction { producer, first: Offset(input.try_get_i64()?) })
 }
 
 #[cfg(test)]

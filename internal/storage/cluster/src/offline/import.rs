@@ -1,12 +1,17 @@
 //! Fills an empty cluster with logs that exist already. Their batches go straight into segments.
 //!
-//! An import is an incarnation without shards. From its first change to its last one, the database refuses brokers. The next import
-//! deletes the rows of an interrupted one, and brokers later sweep its objects like those of any incarnation that has ended.
+//! Each run of an import is an incarnation without shards. From the first change of the first run to the last change of the last
+//! one, the database refuses brokers. A run can leave a note with each log, and the next one deletes the segments that no note
+//! covers. Brokers later sweep the objects without a row, like those of any incarnation that has ended.
 //!
 //! Readers expect that runs and segments follow each other without gaps. So a run also covers the offsets that compaction
 //! has removed before its batches.
 
-use std::{collections::VecDeque, mem, sync::Arc};
+use std::{
+    collections::{HashMap, VecDeque},
+    mem,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use ottla_lean::{
@@ -14,13 +19,13 @@ use ottla_lean::{
     task::{JoinHandle, spawn},
 };
 use ottla_records::{
-    BatchHeader, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerInstance, TimestampMs,
+    BatchHeader, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerInstance, TimestampMs, TopicId,
 };
 use ottla_storage::{OpenTransactions, ProducerEntry, Random, StateStoreError};
 
 use crate::{
     bucket::Bucket,
-    format::{Directory, LogState, Run},
+    format::{Directory, EarlierCopy, LogState, Run},
     membership::{JoinError, check_bucket},
     meta::{Change, Database, LogRow, Lost, Meta, SegmentRow},
     objects::{IncarnationId, ObjectId, Objects},
@@ -36,6 +41,10 @@ const SEGMENT_BYTES: usize = 16 << 20;
 /// How many uploads and changes run at a time, and how much they may hold.
 const PENDING_MAX: usize = 32;
 const PENDING_BYTES_MAX: usize = 4 * SEGMENT_BYTES;
+/// How many logs or topics one statement changes.
+const ROWS_AT_ONCE: usize = 1000;
+/// The notes of finished logs are stored when their segments have this many bytes. That waits for all uploads.
+const UNNOTED_BYTES_MAX: usize = 16 * SEGMENT_BYTES;
 /// How often an upload is tried.
 const ATTEMPTS: usize = 10;
 
@@ -50,6 +59,9 @@ pub struct Import {
     epoch: LeaderEpoch,
     /// The work under way, each with the bytes that it holds.
     pending: VecDeque<(JoinHandle<Result<(), ImportError>>, usize)>,
+    /// The notes whose segments may still be pending, and the bytes of all segments since the last stored note.
+    notes: Vec<(LogId, EarlierCopy)>,
+    unnoted_bytes: usize,
 }
 
 /// A log that is being imported.
@@ -73,7 +85,7 @@ impl Import {
     /// The node id for the [`Postgres`] of an import. No broker has it.
     pub const NODE_ID: i32 = NODE_ID;
 
-    /// Closes the cluster to brokers, and removes what an interrupted import has left.
+    /// Closes the cluster to brokers, and removes all that earlier runs have left, except topics and their logs.
     pub async fn begin(
         database: Postgres,
         objects: Arc<dyn Objects>,
@@ -89,12 +101,43 @@ impl Import {
         check_bucket(&bucket, random, &*database.connect(IncarnationId(0)).await?).await?;
         let meta = database.begin_import(incarnation).await?;
         let (next_object, epoch) = (ObjectId { incarnation, seq: 0 }, LeaderEpoch::NONE);
-        Ok(Self { database, meta, bucket, next_object, now, epoch, pending: VecDeque::new() })
+        Ok(Self {
+            database,
+            meta,
+            bucket,
+            next_object,
+            now,
+            epoch,
+            pending: VecDeque::new(),
+            notes: Vec::new(),
+            unnoted_bytes: 0,
+        })
     }
 
     /// The stores of topics, groups, queues, transactions, settings and users.
     pub fn stores(&self) -> &Postgres {
         &self.database
+    }
+
+    /// Removes topics of earlier runs, with their logs.
+    pub async fn remove_topics(&self, topics: &[TopicId]) -> Result<(), ImportError> {
+        for topics in topics.chunks(ROWS_AT_ONCE) {
+            self.database.remove_imported(topics).await?;
+        }
+        Ok(())
+    }
+
+    /// The notes that earlier runs have stored.
+    pub async fn earlier_copies(&self) -> Result<HashMap<LogId, EarlierCopy>, ImportError> {
+        Ok(self.database.earlier_copies().await?)
+    }
+
+    /// Lets each log end at the end of its [earlier copy](Self::earlier_copies), or at 0. This must precede its first batch.
+    pub async fn rewind(&self, ends: &[(LogId, Offset)]) -> Result<(), ImportError> {
+        for ends in ends.chunks(ROWS_AT_ONCE) {
+            self.database.rewind_imported(ends).await?;
+        }
+        Ok(())
     }
 
     /// Lets a change of a store finish in the background. It holds about this many bytes.
@@ -151,17 +194,48 @@ impl Import {
         self.append(log, &header, &batch, false).await
     }
 
-    /// Stores the rest of a log. Its transactions must have ended.
+    /// Stores the rest of a log that a later run will continue. Without fingerprints, that run begins the log again.
+    #[boxed]
+    pub async fn suspend_log(
+        &mut self,
+        mut log: ImportedLog,
+        fingerprints: Vec<[u8; 24]>,
+    ) -> Result<(), ImportError> {
+        self.write_segment(&mut log).await?;
+        if !fingerprints.is_empty() {
+            let open = log.open.iter().collect();
+            self.notes.push((log.id, EarlierCopy { offsets: log.start..log.end, open, fingerprints }));
+        }
+        if self.unnoted_bytes >= UNNOTED_BYTES_MAX || self.notes.len() >= ROWS_AT_ONCE {
+            self.save_progress().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for all work, and then stores the notes of the suspended logs.
+    pub async fn save_progress(&mut self) -> Result<(), ImportError> {
+        self.await_all().await?;
+        self.unnoted_bytes = 0;
+        Ok(self.database.note_copies(&mem::take(&mut self.notes)).await?)
+    }
+
+    /// Ends a run that is not the last one. The cluster stays closed to brokers.
+    pub async fn suspend(mut self) -> Result<(), ImportError> {
+        self.save_progress().await?;
+        Ok(self.database.suspend_import(self.next_object.incarnation).await?)
+    }
+
+    /// Stores the rest of a log, and the state that its first owner needs.
     #[boxed]
     pub async fn end_log(&mut self, mut log: ImportedLog) -> Result<(), ImportError> {
         self.write_segment(&mut log).await?;
         self.epoch = self.epoch.max(log.last_epoch());
-        let ImportedLog { id, start, end, mut epochs, producers, .. } = log;
+        let ImportedLog { id, start, end, mut epochs, producers, open, .. } = log;
         if end == Offset::ZERO {
             return Ok(());
         }
         epochs.drain(..epochs.len().saturating_sub(EPOCHS_MAX));
-        let state = LogState { epochs, producers, ..LogState::default() }.encode();
+        let state = LogState { epochs, open: open.iter().collect(), producers, aborted: Vec::new() }.encode();
         let (meta, bytes) = (self.meta.clone(), state.len());
         let logs = vec![LogRow { id, start, cut: end, segment_bytes: 0, state_end: end, state }];
         self.spawn(
@@ -172,10 +246,8 @@ impl Import {
     }
 
     /// Waits for all work, and opens the cluster to brokers.
-    pub async fn finish(mut self, identity: Identity) -> Result<(), ImportError> {
-        while !self.pending.is_empty() {
-            self.await_oldest().await?;
-        }
+    pub async fn finish(&mut self, identity: Identity) -> Result<(), ImportError> {
+        self.await_all().await?;
         let identity = Identity { epoch: identity.epoch.max(self.epoch), ..identity };
         Ok(self.database.finish_import(self.next_object.incarnation, identity).await?)
     }
@@ -186,6 +258,7 @@ impl Import {
         let Some((_, first)) = directory.runs.first() else { return Ok(()) };
         let (batches, encoded) = (Bytes::from(mem::take(&mut log.batches)), directory.encode());
         self.next_object.seq += 1;
+        self.unnoted_bytes += batches.len();
         let row = SegmentRow {
             log: log.id,
             base: first.base,
@@ -226,6 +299,13 @@ impl Import {
         Ok(())
     }
 
+    async fn await_all(&mut self) -> Result<(), ImportError> {
+        while !self.pending.is_empty() {
+            self.await_oldest().await?;
+        }
+        Ok(())
+    }
+
     async fn await_oldest(&mut self) -> Result<(), ImportError> {
         let Some((task, _)) = self.pending.pop_front() else { return Ok(()) };
         task.await.map_err(|error| Lost(error.to_string().into()))?
@@ -243,6 +323,17 @@ impl ImportedLog {
         let (open, batches, directory) = Default::default();
         let (is_roll_due, ends_empty) = (false, false);
         Self { id, start, end: start, epochs, open, producers, batches, directory, is_roll_due, ends_empty }
+    }
+
+    /// Continues after the batches of an earlier run. This must precede the first batch.
+    pub fn resume(&mut self, copy: &EarlierCopy) {
+        self.end = copy.offsets.end;
+        self.open = copy.open.iter().copied().collect();
+    }
+
+    /// The offset after its last batch.
+    pub fn end(&self) -> Offset {
+        self.end
     }
 
     /// Asks for a new segment. Retention deletes whole segments, so they should be no coarser than before.

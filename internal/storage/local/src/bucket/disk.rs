@@ -9,12 +9,19 @@ use std::{
 
 use ottla_lean::LeanSort;
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Access, Disk, DiskFile, FileKind, IoPermission, SyncError};
+use ottla_storage::{
+    Access, Clock, Disk, DiskFile, FileKind, IoPermission, SyncError, SystemClock, conditions::Conditions,
+};
 use ottla_storage_files::{disk::unless_missing, segment::parse_dir_name};
-use ottla_storage_state::catalog::{CatalogFile, FileId, FileName};
+use ottla_storage_state::catalog::{Catalog, CatalogFile, FileId, FileName};
 use parking_lot::Mutex;
 
-use super::file::RemoteFile;
+use super::{
+    RemoteOptions,
+    cache::ExtentCache,
+    file::{RemoteFile, RemoteReads},
+    outages::Outages,
+};
 
 /// The directory of a log, or `None` for `wal/`.
 pub(super) type Folder = Option<LogId>;
@@ -28,6 +35,27 @@ pub fn disk_without_bucket(disk: Arc<dyn Disk>, dir: &Path, remote: Vec<CatalogF
     Arc::new(disk)
 }
 
+/// Lets a tool read these remote files of the data directory `dir`. Reads wait for the bucket, and fail at any damage.
+pub fn disk_with_bucket(
+    disk: Arc<dyn Disk>,
+    dir: &Path,
+    remote: Vec<CatalogFile>,
+    catalog: Catalog,
+    RemoteOptions { source, memory_bytes }: RemoteOptions,
+) -> Arc<dyn Disk> {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let reads = Arc::new(RemoteReads {
+        cache: ExtentCache::new(source.clone(), catalog, clock.clone(), memory_bytes),
+        conditions: Conditions::new(clock.clone()),
+        outages: Outages::new(source, clock.clone()),
+        clock,
+    });
+    let disk =
+        RemoteDisk { permission: Some(IoPermission::ReadBucketStrictly), ..RemoteDisk::new(disk, dir) };
+    remote.into_iter().for_each(|row| disk.add(RemoteFile::new(row, Some(reads.clone()))));
+    Arc::new(disk)
+}
+
 type FilesByName = HashMap<FileName, Arc<RemoteFile>>;
 
 #[derive(Clone)]
@@ -37,11 +65,13 @@ pub(super) struct RemoteDisk {
     files: Arc<Mutex<HashMap<Folder, FilesByName>>>,
     /// Removed files that the catalog still has as remote. After a crash, recovery removes them again.
     pub(super) removed: Arc<Mutex<Vec<FileId>>>,
+    /// Each opened file gets it.
+    permission: Option<IoPermission>,
 }
 
 impl RemoteDisk {
     pub(super) fn new(local: Arc<dyn Disk>, root: &Path) -> Self {
-        Self { local, root: root.into(), files: Arc::default(), removed: Arc::default() }
+        Self { local, root: root.into(), files: Arc::default(), removed: Arc::default(), permission: None }
     }
 
     pub(super) fn add(&self, file: Arc<RemoteFile>) {
@@ -125,7 +155,7 @@ impl Disk for RemoteDisk {
     fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         let local = || self.local.open(path, access, kind);
         if access != Access::CreateNew {
-            return self.either(path, |file| file as Arc<dyn DiskFile>, local);
+            return Ok(self.either(path, |file| file as Arc<dyn DiskFile>, local)?.permit(self.permission));
         }
         let file = local()?;
         self.remove_at(path);

@@ -50,7 +50,7 @@ use self::{
 };
 pub use self::{
     cache::{ObjectSource, PendingRead, Probe},
-    disk::disk_without_bucket,
+    disk::{disk_with_bucket, disk_without_bucket},
     heal::{Healed, Healer, IfUnhealed},
 };
 use crate::{

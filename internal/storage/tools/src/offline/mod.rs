@@ -6,20 +6,24 @@
 mod adoption;
 mod log_writer;
 mod stored;
+mod stored_log;
 
 use std::{
     io,
     path::{Path, PathBuf},
 };
 
-use ottla_storage_local::{CheckpointError, LocalStorageError, RecoveryError, StateError};
+use ottla_storage_local::{
+    CheckpointError, LocalStorageError, RecoveryError, StateError, bucket::RemoteError,
+};
 pub use ottla_storage_state::{AdoptedState, GroupOffsets};
 use thiserror::Error;
 
 pub use self::{
     adoption::Adoption,
     log_writer::{LogWriter, WrittenLog},
-    stored::{StoredBatch, StoredData},
+    stored::StoredData,
+    stored_log::{Fingerprint, StoredBatch},
 };
 use crate::inspect::InspectError;
 
@@ -53,6 +57,16 @@ pub enum OfflineError {
     /// The logs cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
+}
+
+impl OfflineError {
+    /// Whether records are damaged, on the disk or in the bucket.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Io { error, .. } => RemoteError::is_damage(error),
+            other => matches!(other, Self::Damaged { .. }),
+        }
+    }
 }
 
 impl From<(PathBuf, io::Error)> for OfflineError {

@@ -1,8 +1,8 @@
 //! Reads a data directory as a start would find it, and changes nothing.
 
 use std::{
-    collections::BTreeMap,
-    io, mem,
+    collections::{BTreeMap, HashSet},
+    mem,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -14,36 +14,26 @@ use ottla_records::{
     BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, RecordBatch, TimestampMs,
 };
 use ottla_storage::{
-    Access, AccessMark, Disk, FileKind, GroupKind, OffsetRow, PendingRecord, ProducerEntry, Producers, Route,
-    RouteSummary, SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings,
-    TopicRow, TopicState, TransactionRow,
+    AccessMark, Disk, GroupKind, OffsetKey, OffsetRow, PendingRecord, ProducerEntry, Producers, Route, RouteSummary,
+    SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings, TopicRow,
+    TopicState, TransactionRow,
     compaction::RecordFilter,
     erasure::{may_have_deleted, without_deleted},
 };
 use ottla_storage_files::{
     checkpoint::Checkpoints,
     data_dir::{DataDirParts, DirLock, read_access},
-    segment::{BatchList, Cleaned, Found, Part, Walk},
 };
 use ottla_storage_local::{
     LocalStorageError, Options, StateError,
-    formats::{RecoveringLog, SegmentFiles, known_logs, list_log_dir, paths_after_swap, replay, state_file},
+    bucket::{RemoteOptions, disk_with_bucket},
+    catalog::{Catalog, FileName},
+    formats::{RecoveringLog, SegmentFiles, known_logs, replay, state_file},
 };
 use ottla_storage_state::{GroupOffsets, GroupPart, ReadOnlyStateDb, TransactionPart, move_to_repeat};
 
-use super::{LogWriter, OfflineError, failed};
+use super::{Fingerprint, LogWriter, OfflineError, StoredBatch, stored_log::StoredLog};
 use crate::inspect::{InspectError, ReadOnlyDisk, data_dir, remote::RemoteList};
-
-/// An intact batch of a log.
-#[derive(Clone, Copy, Debug)]
-pub struct StoredBatch<'a> {
-    pub header: BatchHeader,
-    pub bytes: &'a [u8],
-    /// Whether a segment has begun since the previous batch.
-    pub begins_segment: bool,
-    /// Whether compaction has kept it. It is then committed, and offsets may be missing before it.
-    pub is_cleaned: bool,
-}
 
 /// The content of a data directory. No broker can start while this exists.
 pub struct StoredData {
@@ -55,6 +45,8 @@ pub struct StoredData {
     pub next_producer_id: i64,
     /// The leader epoch of the broker's last run.
     pub epoch: LeaderEpoch,
+    /// Whether that run has ended with a clean stop.
+    pub has_stopped_cleanly: bool,
     /// Users, permissions and quotas.
     pub security: SecurityRows,
     pub access: Option<AccessMark>,
@@ -64,7 +56,8 @@ pub struct StoredData {
     pub configured: Option<StoredSettings>,
     /// The producers whose last transaction is committed, although markers may be missing.
     pub committed: Vec<ProducerInstance>,
-    dir: PathBuf,
+    /// Whether it reads some files from the bucket.
+    pub has_remote_files: bool,
     files: SegmentFiles,
     db: ReadOnlyStateDb,
     logs: SortedMap<LogId, RecoveringLog>,
@@ -80,6 +73,11 @@ impl StoredData {
     /// # Errors
     /// If the directory is in use or damaged, or has files only in its bucket.
     pub fn open(dir: &Path) -> Result<Self, OfflineError> {
+        Self::open_with(dir, None)
+    }
+
+    /// The same for a directory that may have files only in this bucket.
+    pub fn open_with(dir: &Path, bucket: Option<RemoteOptions>) -> Result<Self, OfflineError> {
         if !data_dir::is_data_dir(dir) {
             return Err(InspectError::NoDataDirectory { dir: dir.into() }.into());
         }
@@ -87,11 +85,16 @@ impl StoredData {
         let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new());
         data_dir::check_no_repair(disk.as_ref(), dir)?;
         let db = ReadOnlyStateDb::open(&state_file(dir)?)?;
-        RemoteList::read(&db, dir)?.require_none()?;
+        let remote = RemoteList::read(&db, dir)?;
+        let has_remote_files = !remote.files.is_empty();
+        let disk = match bucket.filter(|_| has_remote_files) {
+            Some(bucket) => with_remote_files(disk, dir, remote, bucket)?,
+            None => remote.require_none().map(|()| disk)?,
+        };
         let mut contents = db.contents()?;
         let DataDirParts { missing, has_data } = DataDirParts::find(dir)?;
         let files = SegmentFiles::new(disk.clone(), dir.join("logs"), crate::OPEN_FILES);
-        let (epoch, logs, producers) = if missing.is_empty() {
+        let (epoch, has_stopped_cleanly, logs, producers) = if missing.is_empty() {
             let known = known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned()));
             let checkpoints = Checkpoints::load(disk.clone(), dir.join("checkpoint"))?;
             // The broker may have had more memory for producers than the default. Its files limit their number.
@@ -100,12 +103,12 @@ impl StoredData {
             let replayed =
                 replay(&disk, &checkpoints, &dir.join("wal"), &known, &options, TimestampMs::NONE)?;
             files.sealed.set_list(&checkpoints.current().sealed);
-            (checkpoints.current().epoch, replayed.logs, replayed.producers)
+            (checkpoints.current().epoch, checkpoints.current().clean, replayed.logs, replayed.producers)
         } else if has_data || !contents.topics.is_empty() || contents.cluster_id.is_some() {
             return Err(LocalStorageError::PartsMissing { dir: dir.into(), missing }.into());
         } else {
             // No broker has started here yet, but there may be users.
-            (0, SortedMap::new(), Producers::new(1))
+            (0, false, SortedMap::new(), Producers::new(1))
         };
         contents.topics.retain(|topic| topic.state == TopicState::Live);
         let mut committed = Vec::new();
@@ -122,12 +125,13 @@ impl StoredData {
             cluster_id: contents.cluster_id,
             next_producer_id: contents.next_producer_id,
             epoch: LeaderEpoch(epoch),
+            has_stopped_cleanly,
             security: db.security()?,
             access: read_access(disk.as_ref(), dir),
             settings: db.settings()?,
             configured: db.configured()?,
             committed,
-            dir: dir.into(),
+            has_remote_files,
             files,
             db,
             logs,
@@ -185,6 +189,19 @@ impl StoredData {
         mut each: impl FnMut(&TransactionRow) -> Result<(), E>,
     ) -> Result<(), E> {
         self.db.transactions(|part| if let TransactionPart::Id(row) = part { each(row) } else { Ok(()) })
+    }
+
+    /// The stored partitions of an open transaction. It may have records in others too.
+    pub fn transaction_partitions(&self, id: &str) -> Result<Vec<OffsetKey>, OfflineError> {
+        Ok(self.db.transaction_partitions(id)?)
+    }
+
+    /// Calls `each` with the transactional id, the group and the row of every pending offset, in the order of their arrival.
+    pub fn pending_offsets<E: From<StateError>>(
+        &self,
+        each: impl FnMut(&str, &str, OffsetRow) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.db.pending_offsets(each)
     }
 
     /// Calls `each` with the rows of every share group. Those of the empty group are the positions of schedules.
@@ -254,7 +271,8 @@ impl StoredData {
         let mut copy = LogWriter::create(to, start, None)?;
         // Compaction may have removed all batches of an epoch.
         copy.log.epochs = self.logs.get(&id).map(|log| log.view.epochs.clone()).unwrap_or_default();
-        self.each_batch(id, |batch| {
+        let Some(log) = self.log(id) else { return Ok(copy) };
+        log.read(Offset::ZERO, |batch| {
             if batch.begins_segment {
                 copy.roll();
             }
@@ -276,79 +294,44 @@ impl StoredData {
         id: LogId,
         each: &mut dyn FnMut(StoredBatch<'_>) -> Result<(), AnyError>,
     ) -> Result<(), AnyError> {
-        self.each_batch(id, each)
+        self.read_log_from(id, Offset::ZERO, each)
     }
 
-    /// It is private, because the binary would compile this generic loop without optimisation.
-    fn each_batch<E: From<OfflineError>>(
+    /// The same for the batches that end after `from`. It finds them without reading the earlier ones.
+    pub fn read_log_from(
         &self,
         id: LogId,
-        mut each: impl FnMut(StoredBatch<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let Some(RecoveringLog { view, .. }) = self.logs.get(&id) else { return Ok(()) };
-        let (dir, disk) = (&self.dir.join("logs").join(id.to_string()), self.files.disk().as_ref());
-        let damaged = |path: &Path, end: Offset| OfflineError::Damaged { path: path.into(), offset: end.0 };
-        let (mut end, mut begins_segment) = (view.log_start, false);
-        if let Some(active) = view.active.filter(|_| view.log_start < view.flushed_end) {
-            let segments = list_log_dir(disk, dir).and_then(|names| paths_after_swap(disk, dir, &names));
-            let segments = segments.map_err(failed(dir))?;
-            let mut segments = segments.range(..=active.base).peekable();
-            let mut bytes = Vec::new();
-            while let Some((&base, parts)) = segments.next() {
-                if segments.peek().is_some_and(|(next, _)| **next <= view.log_start) {
-                    continue;
-                }
-                let path = parts.get(&Part::Log).filter(|_| base <= end).ok_or_else(|| damaged(dir, end))?;
-                let file = disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path))?;
-                let len = if base == active.base { active.len } else { file.len().map_err(failed(path))? };
-                let is_cleaned = parts.contains_key(&Part::Cleaned);
-                let cleaned =
-                    parts.get(&Part::Cleaned).map(|path| Cleaned::read(disk, path).map_err(failed(path)));
-                let digest = cleaned.transpose()?.flatten().and_then(|it| it.digest);
-                let index = parts
-                    .get(&Part::Index)
-                    .and_then(|path| disk.open(path, Access::Read, FileKind::Cached).ok());
-                let mut walk = Walk::new(file.as_ref(), len, Some(base))
-                    .with_gaps(is_cleaned)
-                    .with_list(BatchList::new(base, digest, index));
-                begins_segment = true;
-                while let Some(found) = walk.next().map_err(failed(path))? {
-                    let Found::Batch { at, header, fault: None } = found else {
-                        return Err(damaged(path, end).into());
-                    };
-                    if header.next_offset() <= view.log_start {
-                        continue;
-                    }
-                    if header.base_offset < end && end > view.log_start {
-                        return Err(damaged(path, end).into());
-                    }
-                    // The CRC has confirmed the length.
-                    bytes.resize(header.length, 0);
-                    file.read_at(&mut bytes, at).map_err(failed(path))?;
-                    let begins_segment = mem::take(&mut begins_segment);
-                    each(StoredBatch { header, bytes: &bytes, begins_segment, is_cleaned })?;
-                    end = header.next_offset();
-                }
-            }
-            if end != view.flushed_end {
-                return Err(damaged(dir, end).into());
-            }
-        }
-        let wal = self.dir.join("wal");
-        for bytes in view.read_unflushed(&self.files, id) {
-            let bytes = bytes.map_err(|error| match error.kind() {
-                io::ErrorKind::InvalidData => damaged(&wal, end),
-                _ => failed(&wal)(error),
-            })?;
-            let header = BatchHeader::parse(&bytes).map_err(io::Error::other).map_err(failed(&wal))?;
-            if header.next_offset() > view.log_start {
-                let begins_segment = mem::take(&mut begins_segment);
-                each(StoredBatch { header, bytes: &bytes, begins_segment, is_cleaned: false })?;
-                end = header.next_offset();
-            }
-        }
-        Ok(())
+        from: Offset,
+        each: &mut dyn FnMut(StoredBatch<'_>) -> Result<(), AnyError>,
+    ) -> Result<(), AnyError> {
+        self.log(id).map_or(Ok(()), |log| log.read(from, each))
     }
+
+    /// A fingerprint for each segment that has batches between the log start and `end`. There are none unless a batch ends there.
+    ///
+    /// The first one covers all those batches. If an earlier state of the log had it too, for the same `end`, then that state had
+    /// the same batches. So deleting records from the start keeps a match, and compaction, a repair or a restore end it.
+    pub fn fingerprints(&self, id: LogId, end: Offset) -> Result<Vec<Fingerprint>, OfflineError> {
+        self.log(id).map_or(Ok(Vec::new()), |log| log.fingerprints(end))
+    }
+
+    fn log(&self, id: LogId) -> Option<StoredLog<'_>> {
+        Some(StoredLog { files: &self.files, id, view: &self.logs.get(&id)?.view })
+    }
+}
+
+fn with_remote_files(
+    disk: Arc<dyn Disk>,
+    dir: &Path,
+    mut remote: RemoteList,
+    bucket: RemoteOptions,
+) -> Result<Arc<dyn Disk>, OfflineError> {
+    // After a crash, the catalog can have a sealed file that the checkpoint has released.
+    let checkpoints = Checkpoints::load(disk.clone(), dir.join("checkpoint"))?;
+    let sealed = HashSet::<u64>::from_iter(checkpoints.current().sealed.iter().map(|file| file.number));
+    remote.files.retain(|file| !matches!(file.name, FileName::Sealed(number) if !sealed.contains(&number)));
+    let catalog = Catalog::read_only(ReadOnlyStateDb::open(&state_file(dir)?)?);
+    Ok(disk_with_bucket(disk, dir, remote.files, catalog, bucket))
 }
 
 /// The replacement for a batch that lies across the log start. `None` for any other batch, and for one that cannot be opened.

@@ -3,7 +3,7 @@
 use std::{io, iter};
 
 use bytes::Bytes;
-use ottla_records::LogId;
+use ottla_records::{LogId, Offset};
 use ottla_storage_files::sealed::SealedBatch;
 
 use super::{
@@ -18,13 +18,16 @@ pub fn read_sealed(files: &SegmentFiles, batch: SealedBatch) -> io::Result<Bytes
 }
 
 impl LogView {
-    /// Reads the unsorted batches from the log start on, and then the tail. The caller must stop at the first error.
+    /// Reads the unsorted batches from the log start and from `from` on, and then the tail. The caller must stop at the first error.
     pub fn read_unflushed(
         &self,
         files: &SegmentFiles,
         log: LogId,
+        from: Offset,
     ) -> impl Iterator<Item = io::Result<Bytes>> {
-        let (mut offset, mut run) = (self.flushed_end.max(self.log_start), Vec::new());
+        let from = from.max(self.flushed_end).max(self.log_start);
+        let mut offset = from;
+        let mut run = Vec::new();
         let unsorted = iter::from_fn(move || {
             if run.is_empty() {
                 run = match open_run(files, &mut files.sealed.batches(log, self.unsorted?, offset), COPY_MAX)
@@ -38,6 +41,27 @@ impl LogView {
             offset = entry.next;
             Some(entry.bytes.clone().map_or_else(|| read_batch(&entry), Ok))
         });
-        unsorted.chain(self.tail.iter().map(read_batch))
+        unsorted.chain(self.tail.iter().filter(move |it| it.next > from).map(read_batch))
+    }
+
+    /// The first offset and the length of those batches up to `end`, without reading them. `None` if no batch ends there.
+    pub fn measure_unflushed(
+        &self,
+        files: &SegmentFiles,
+        log: LogId,
+        end: Offset,
+    ) -> io::Result<Option<(Offset, u64)>> {
+        let from = self.flushed_end.max(self.log_start);
+        let unsorted = self.unsorted.into_iter().flat_map(|it| files.sealed.batches(log, it, from));
+        let tail = self.tail.iter().filter(|it| it.next > from).map(|it| Ok(it.to_sealed(log)));
+        let mut measured = None;
+        for batch in unsorted.chain(tail) {
+            let batch = batch?;
+            measured.get_or_insert((batch.base, 0)).1 += u64::from(batch.len);
+            if batch.next >= end {
+                return Ok(measured.filter(|_| batch.next == end));
+            }
+        }
+        Ok(None)
     }
 }
