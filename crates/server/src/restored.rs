@@ -2,9 +2,12 @@
 
 use ottla_engine::{Broker, StartError, load_note, settings::Value, store_note};
 use ottla_health::consumers::WARNING_MS;
-use ottla_storage::{Clock, conditions::Case};
+use ottla_storage::{Clock, Storage, conditions::Case, gaps::restore_gap};
 use ottla_storage_bucket::OpenError;
-use ottla_storage_tools::{RESTORE_NOTE, RestoreNote, restore_in_place, show_time};
+use ottla_storage_local::STATE_FILE;
+use ottla_storage_tools::{
+    RESTORE_NOTE, RestoreNote, is_copy_of_running, restore_in_place, show_time, unmark_running,
+};
 
 use crate::{
     Error,
@@ -14,8 +17,20 @@ use crate::{
 
 /// Call this before the data directory is opened.
 pub(crate) fn adopt_snapshot(config: &mut Config, clock: &dyn Clock) -> Result<(), Error> {
-    if config.settings.given(FROM_SNAPSHOT) == Some(&Value::Boolean(true)) {
+    let is_declared = config.settings.given(FROM_SNAPSHOT) == Some(&Value::Boolean(true));
+    // Without a database, the storage says what is missing.
+    let is_copy = is_copy_of_running(&config.data) && config.data.join(STATE_FILE).is_file();
+    if is_declared || is_copy {
         restore_in_place(&config.data, clock.wall()).map_err(|error| OpenError::Restore(error.into()))?;
+        // A start that fails later must not repeat this, because each restore skips schema ids.
+        unmark_running(&config.data).map_err(|error| Error::Data { dir: config.data.clone(), error })?;
+    }
+    if is_copy {
+        config
+            .notes
+            .push("the data directory is a copy of a running broker's, so it counts as restored".into());
+    }
+    if is_declared {
         config.warnings.push(
             "remove --from-snapshot before the next start. Each start with it fences the transactional producers, and makes \
              all consumers join their groups again"
@@ -23,6 +38,14 @@ pub(crate) fn adopt_snapshot(config: &mut Config, clock: &dyn Clock) -> Result<(
         );
     }
     Ok(())
+}
+
+/// How many offsets the logs must skip, if this is the first start after a restore that may have lost records.
+pub(crate) async fn gap(storage: &dyn Storage, clock: &dyn Clock) -> Result<Option<i64>, StartError> {
+    let now = clock.wall();
+    let note = RestoreNote::in_settings(&storage.settings().load_settings().await?);
+    let note = note.filter(|it| it.started.is_none() && it.stop_before_move(now).is_none());
+    Ok(note.map(|it| restore_gap(it.point, now)))
 }
 
 /// Raises the conditions of a recent restore, and adds them to the warnings of the start.

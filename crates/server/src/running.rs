@@ -4,7 +4,7 @@
 
 use std::{
     mem,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     num::NonZeroUsize,
     path::{self, PathBuf},
     sync::Arc,
@@ -22,14 +22,17 @@ use ottla_mqtt::{Handover, Mqtt, MqttConfig};
 use ottla_network::{ContainerName, Network, NetworkConfig, runtime::RuntimeThread};
 use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom, conditions::Conditions};
 use ottla_storage_bucket::Copier;
+use ottla_storage_tools::{mark_running, unmark_running};
 use rustix::process::{Resource, getrlimit};
 use tokio::runtime::Handle;
 
 use crate::{
-    Error, Kept, Listeners, MqttAddress, Parts, Secured, admin, bucket, cluster_address, cluster_listeners,
+    Error, Kept, MqttAddress, Parts, Secured, admin, bucket, cluster, cluster_address, cluster_certificate,
+    cluster_listeners,
     config::Config,
     declared_topics,
     http::{self, Http},
+    parts::EarlyListeners,
     renewal, restored, secured_data,
     storage::{OTHER_FILES, Opened, Wanted},
 };
@@ -62,6 +65,8 @@ pub(crate) struct Running {
     mqtt: Handover,
     /// The data directory, for the advice in an alert.
     data: PathBuf,
+    /// Whether that directory has the mark of a running broker.
+    is_marked: bool,
 }
 
 impl Running {
@@ -83,19 +88,19 @@ impl Running {
 
         // The parts that start before the broker raise their conditions here.
         let conditions = Conditions::new(clock.clone());
+        if cluster::is_configured(&config)? {
+            cluster_certificate::add_hosts(&config, &*clock);
+        }
         // A certificate may have expired while the broker was stopped.
         let renewal_time = renewal::start(&config, &clock, &conditions);
         // The sockets come first, so that a port in use leaves the data untouched.
-        let listeners = parts.listeners.map_or_else(|| Listeners::bind(&config, &clock, &conditions), Ok)?;
-        let (mqtt_listeners, mqtt): (Vec<_>, Vec<_>) = listeners.mqtt.into_iter().unzip();
-        let described =
-            |(socket, secured): &(TcpListener, Secured)| Ok((socket.local_addr()?, secured.clone()));
-        let kafka =
-            listeners.kafka.iter().map(described).collect::<Result<Vec<_>, _>>().map_err(Error::System)?;
-        let open = kafka.iter().filter(|it| !it.1.authenticates).map(|it| it.0);
-        let open =
-            Vec::from_iter(open.chain(mqtt.iter().filter(|it| !it.authenticates).map(|it| it.address)));
-        let authenticates = open.len() < kafka.len() + mqtt.len();
+        let listeners = match parts.listeners {
+            Some(given) => EarlyListeners::Bound(given),
+            None => EarlyListeners::of(&config, &clock, &conditions)?,
+        };
+        let kafka = listeners.kafka(&config)?;
+        let authenticates =
+            kafka.iter().any(|it| it.1.authenticates) || listeners.mqtt_authenticates(&config)?;
         let wanted = match parts.storage {
             Some(given) => Wanted::Given(given),
             None => Wanted::of(&config, &kafka, authenticates, parts.host)?,
@@ -111,8 +116,23 @@ impl Running {
             wanted.open(&mut config, files, clock.clone(), random.clone(), faults).await?;
         let storage = Arc::<dyn Storage>::from(storage);
         (self.storage, self.cluster_thread, self.copier) = (Some(storage.clone()), thread, copier);
+        if let Kept::OnDisk { .. } = kept {
+            // A full disk must not prevent the start.
+            self.is_marked = mark_running(&config.data).is_ok();
+        }
+        let listeners = listeners.bind(&config, &conditions)?;
+        let kafka = listeners.kafka_addresses()?;
+        let (mqtt_listeners, mqtt): (Vec<_>, Vec<_>) = listeners.mqtt.into_iter().unzip();
+        let open = kafka.iter().filter(|it| !it.1.authenticates).map(|it| it.0);
+        let open =
+            Vec::from_iter(open.chain(mqtt.iter().filter(|it| !it.authenticates).map(|it| it.address)));
         let flags = http::bootstrap(&config, &kafka).flags("localhost");
-        let broker = start_engine(&mut config, &flags, authenticates, storage.clone(), clock, random).await?;
+        let gap = match kept {
+            Kept::OnDisk { .. } => restored::gap(&*storage, &*clock).await?,
+            _ => None,
+        };
+        let broker =
+            start_engine(&mut config, &flags, authenticates, storage.clone(), clock, random, gap).await?;
         if let Kept::OnDisk { .. } = kept {
             restored::report(&mut config, &broker).await?;
         }
@@ -218,7 +238,8 @@ impl Running {
             address_tests,
             network,
             mqtt,
-            data: _,
+            data,
+            is_marked,
         } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
         measuring.iter().chain(&address_tests).for_each(JoinHandle::abort);
@@ -244,6 +265,10 @@ impl Running {
                 tracing::error!("a task of the broker did not shut down cleanly: {error}");
             }
         }
+        if is_marked && fault.is_none() {
+            // Clients can change nothing more. If the mark stays, only a later move counts as a restore.
+            let _ = unmark_running(&data);
+        }
         let closed = match &storage {
             Some(storage) => storage.close().await,
             None => Ok(()),
@@ -268,6 +293,7 @@ async fn start_engine(
     storage: Arc<dyn Storage>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
+    gap: Option<i64>,
 ) -> Result<Arc<Broker>, Error> {
     let mark = secured_data::admit(config, storage.security(), authenticates).await?;
     if let Some(wanted) = config.image.as_ref().and_then(|image| image.cluster_id.as_ref()) {
@@ -277,7 +303,8 @@ async fn start_engine(
             tracing::warn!("CLUSTER_ID has no effect: the data directory already has the id {stored}");
         }
     }
-    let broker = Arc::new(Broker::start(storage, config.settings.clone(), clock, random).await?);
+    let broker =
+        Arc::new(Broker::start_with_gap(storage, config.settings.clone(), clock, random, gap).await?);
     config.limit_memory(&broker);
     if secured_data::is_open(&config.settings, authenticates) {
         broker.security().note_open(mark);

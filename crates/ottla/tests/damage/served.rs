@@ -5,11 +5,11 @@ use std::{fmt::Debug, sync::Arc};
 use bytes::Bytes;
 use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerId, TimestampMs};
+use ottla_storage::gaps::SKIPPED_OFFSETS;
 use ottla_storage::{
     AbortedSearch, EpochEnd, Log, LogBounds, OpenTransaction, ProducerEntry, ReadError, ReadRequest,
     SchemaKey, StateStoreError, Storage, TopicRow, TopicState,
 };
-use ottla_storage_tools::repair::SKIPPED_OFFSETS;
 
 use super::layout;
 

@@ -12,6 +12,7 @@ pub(crate) mod data_of_4f40bbb;
 pub(crate) mod data_of_847560c;
 mod drill;
 mod encryption;
+mod failover;
 mod health;
 mod hostile_groups;
 mod hostile_peers;
@@ -27,10 +28,14 @@ pub(crate) mod process;
 mod released_data;
 mod renewal;
 mod restore;
+mod restore_gaps;
 mod revoked_access;
 mod secured_data;
 mod security;
 mod service;
+mod snapshots;
+#[cfg(target_os = "linux")]
+mod system_calls;
 mod temporary;
 mod tiered_storage;
 

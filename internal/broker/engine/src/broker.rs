@@ -11,8 +11,8 @@ use ottla_lean::boxed;
 use ottla_records::{LogId, TopicId};
 use ottla_registry::Registry;
 use ottla_storage::{
-    Capabilities, Clock, Random, StateStoreError, Storage, StorageError, StoredSettings, TimeJudge, TopicRow,
-    TopicState, Versions, conditions::Conditions,
+    AppendError, Capabilities, Clock, Random, StateStoreError, Storage, StorageError, StoredSettings,
+    TimeJudge, TopicRow, TopicState, Versions, conditions::Conditions,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -35,6 +35,7 @@ use crate::{
     positions::ConsumerWatch,
     queues::Queues,
     records::{RecordReader, RecordWriter},
+    restore_gaps,
     reviews::Reviews,
     settings::{BrokerSettings, SettingError, TopicSettings},
     topics::fresh_id,
@@ -50,6 +51,9 @@ pub enum StartError {
     /// The log of a deleted topic cannot be removed.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// The offsets of lost records cannot be skipped.
+    #[error("cannot skip the offsets that the restored data may lack: {0}")]
+    Gap(AppendError),
     /// A stored setting is no longer valid.
     #[error("topic '{0}' has an invalid stored setting: {1}")]
     Setting(String, SettingError),
@@ -80,12 +84,23 @@ pub struct Broker {
 
 impl Broker {
     /// Starts a broker: loads its topics and opens their logs.
-    #[boxed]
     pub async fn start(
         storage: Arc<dyn Storage>,
         settings: BrokerSettings,
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
+    ) -> Result<Self, StartError> {
+        Self::start_with_gap(storage, settings, clock, random, None).await
+    }
+
+    /// The same, but each log first skips `gap` offsets. That is for a single broker whose data may lack its last records.
+    #[boxed]
+    pub async fn start_with_gap(
+        storage: Arc<dyn Storage>,
+        settings: BrokerSettings,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+        gap: Option<i64>,
     ) -> Result<Self, StartError> {
         let (env, kept_settings) = open_env(storage, settings, clock, random).await?;
         let settings = env.settings();
@@ -98,9 +113,14 @@ impl Broker {
         // Open logs apply their retention, so a start with invalid permissions must end before this.
         let log = Arc::new(OffsetsLog::new(&env));
         catalog.open(open_topics(&*env.storage, &settings, &log).await?);
+        // The markers of aborted transactions must follow the gaps.
+        open_gaps(&env, &catalog.topics(), gap).await?;
         let transactions = Arc::new(Transactions::load(&env, catalog.clone()).await?);
-        let registry = Registry::new(env.storage.clone(), settings.memory.schemas);
+        let registry = Registry::new(env.storage.clone(), env.time.clone(), settings.memory.schemas);
         registry.follow().await?;
+        if has_new_data(&env, &registry).await {
+            registry.skip_no_ids();
+        }
         let refused = Arc::new(RefusedRecords::new(env.clone(), catalog.clone()));
         let waiting = Arc::new(WaitingRecords::new(env.clone(), catalog.clone()));
         let writer = Arc::new(RecordWriter {
@@ -354,6 +374,21 @@ impl fmt::Debug for Broker {
     }
 }
 
+/// Whether this is the broker's first start on its data, which then is no snapshot of an earlier run. A cluster notes the starts
+/// of its brokers only until it has a schema.
+async fn has_new_data(env: &Env, registry: &Registry) -> bool {
+    if env.storage.cluster().is_none() {
+        return env.ownership.leader_epoch().0 == 0;
+    }
+    let name = format!("started.{}", env.settings().node_id);
+    let mut is_first = false;
+    let note_start = |known: Option<&str>| {
+        is_first = known.is_none();
+        Some("true".into())
+    };
+    registry.size().schemas == 0 && env.notebook.notes.update(&name, note_start).await.is_ok() && is_first
+}
+
 /// Also returns the [kept settings](Broker::kept_settings).
 async fn open_env(
     storage: Arc<dyn Storage>,
@@ -406,6 +441,17 @@ async fn open_env(
         notices,
     };
     Ok((Arc::new(env), kept_settings))
+}
+
+async fn open_gaps(env: &Env, topics: &Topics, new_gap: Option<i64>) -> Result<(), StartError> {
+    if let Some(length) = new_gap {
+        restore_gaps::add(&*env.storage, topics, length).await?;
+    }
+    restore_gaps::load(&*env.storage, topics).await?;
+    if env.ownership.owns_all_shards() {
+        restore_gaps::complete(&*env.storage, topics).await.map_err(StartError::Gap)?;
+    }
+    Ok(())
 }
 
 async fn open_topics(

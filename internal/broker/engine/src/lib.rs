@@ -25,6 +25,7 @@
 //! | `env`, `memory_waits`, `failures` | the storage, the clock and the reports that every part uses |
 //! | `positions` | the rules by which a group starts in a partition without a valid commit |
 //! | `notebook`, `reviews`, `fetch_positions`, `followed_reads` | what the broker remembers about consumers, in the store and in memory |
+//! | `restore_gaps` | the offsets that the logs skip after a restore |
 //! | `reader_holds` | the records that retention must keep for groups |
 //! | `ownership` | which broker serves a log, a group or a transaction |
 //! | `topics`, `live_settings`, `route_sources`, `metrics`, `watch` and the rest | basic types |
@@ -66,6 +67,7 @@ pub mod read;
 mod reader_holds;
 pub mod records;
 mod refused;
+mod restore_gaps;
 mod reviews;
 mod route_sources;
 pub mod schemas;

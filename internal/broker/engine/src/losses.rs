@@ -15,6 +15,7 @@ use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{
     DeletedBy, Following, GroupKind, GroupListing, Log, LogBounds, OffsetKey, OffsetRow, StateStoreError,
+    gaps::records_in,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -416,9 +417,9 @@ async fn count_unread(env: &Env, topic: &Topic, places: &Places) -> Count {
             Err(_) => start,
         };
         // Acknowledged records also wait behind an open transaction.
-        let waiting = (high_watermark.0 - first.0).min(high_watermark.0 - offset.0 - finished);
+        let waiting = records_in(&**log, first..high_watermark).min(high_watermark.0 - offset.0 - finished);
         // No later review can count the records that have only just been deleted.
-        let uncounted = log_start.0 - offset.max(counted_start(env, log.id())).0;
+        let uncounted = records_in(&**log, offset.max(counted_start(env, log.id()))..log_start);
         count.records +=
             [waiting, uncounted].into_iter().filter_map(|it| u64::try_from(it).ok()).sum::<u64>();
     }

@@ -15,6 +15,7 @@ use ottla_records::{
 pub use ottla_settings::Isolation;
 use ottla_storage::{
     AbortedSearch, Capabilities, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest, TimeQuery,
+    gaps::records_in,
 };
 
 /// [`read_stored`] lists at most one aborted transaction for this many requested bytes. Its records end before the next one.
@@ -114,7 +115,8 @@ pub async fn read_committed(
     request: ReadRequest,
     mut aborted: AbortedList,
 ) -> Result<(Read, Option<AbortedList>), ReadError> {
-    let mut read = log.read_now_or_later(ReadRequest { end: aborted.end, ..request }).await?;
+    let mut read =
+        log.read_now_or_later(ReadRequest { end: aborted.end.min(request.end), ..request }).await?;
     read.more |= aborted.end.max(request.offset) < read.bounds.last_stable;
     if read.pieces.is_empty() {
         aborted.transactions.clear();
@@ -149,11 +151,13 @@ pub async fn read_visible(
             Isolation::Committed => AbortedList::find(log, start..end, ABORTED_MAX).await?,
         };
         let read = log.read_now_or_later(ReadRequest::new(start, max_bytes)).await?;
-        Ok(VisibleRead { start, stored: Some(read), aborted })
+        Ok(VisibleRead { start, stored: Some(read), aborted, deleted: 0 })
     };
     match reading.await {
         Err(ReadError::OutOfRange { bounds, .. }) if start < bounds.log_start => {
-            Ok(VisibleRead { start, stored: None, aborted: AbortedList::empty(bounds.log_start.min(end)) })
+            let end = bounds.log_start.min(end);
+            let deleted = records_in(&**log, start..end).unsigned_abs();
+            Ok(VisibleRead { start, stored: None, aborted: AbortedList::empty(end), deleted })
         }
         read => read,
     }
@@ -205,12 +209,13 @@ pub struct VisibleRead {
     /// `None` if the offsets were deleted.
     pub(crate) stored: Option<Read>,
     aborted: AbortedList,
+    deleted: u64,
 }
 
 impl VisibleRead {
-    /// How many of the offsets were deleted from the start of the log.
+    /// How many of the offsets were deleted from the start of the log, without the gaps of restores.
     pub fn deleted(&self) -> u64 {
-        if self.stored.is_some() { 0 } else { self.aborted.end.0.abs_diff(self.start.0) }
+        self.deleted
     }
 
     /// The stored size of its batches.

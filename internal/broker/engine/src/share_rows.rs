@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use ottla_coordinator::share::{Cause, Counts, History, Page, Run, State, Window};
 use ottla_records::{BatchBuilder, NewRecord, Offset, RecordBatch, TimestampMs};
-use ottla_storage::{Clock, Random, ShareKey, ShareRow};
+use ottla_storage::{Clock, Random, ShareKey, ShareRow, gaps::Gaps};
 
 /// The format of release 0.3. New rows and the rows of schedules have it, since they need no more.
 const OLD_FORMAT: u8 = 2;
@@ -71,15 +71,25 @@ pub fn origin_of(row: &ShareRow) -> Option<Origin> {
 }
 
 /// The counts of a row, with the deletions that no leader has noted yet. `None` if the row is unreadable, or was used in format 2.
-pub fn counts_of(row: &ShareRow, log_start: Offset) -> Option<Counts> {
+pub fn counts_of(row: &ShareRow, log_start: Offset, gaps: &Gaps) -> Option<Counts> {
     origin_of(row).filter(|it| !it.is_old_format || it.time == TimestampMs::NONE)?;
     let mut window = decode_at(row, TimestampMs(0), Duration::ZERO)?;
-    window.delete_before(log_start.0);
+    delete_before(&mut window, log_start, gaps);
     let mut counts = window.counts();
     for page in window.runs().filter_map(|(_, run)| run.page().filter(|_| run.end <= log_start.0)) {
         counts.deleted = counts.deleted.saturating_add_signed(page.unfinished);
     }
     Some(counts)
+}
+
+/// Like [`Window::delete_before`], but the gaps of restores do not count as deleted jobs. The result tells whether a job was deleted.
+pub(crate) fn delete_before(window: &mut Window, log_start: Offset, gaps: &Gaps) -> bool {
+    let mut has_deleted = false;
+    for gap in gaps.ranges().iter().filter(|gap| gap.start < log_start.0) {
+        has_deleted |= window.delete_before(gap.start);
+        window.skip(gap.start..gap.end.min(log_start.0));
+    }
+    window.delete_before(log_start.0) || has_deleted
 }
 
 pub fn encode(window: &Window, origin: Origin, clock: &dyn Clock) -> Vec<u8> {
@@ -273,7 +283,7 @@ mod tests {
         ];
         let window = Window::new(10, History { accepted_end: 20, ..History::default() }, runs).unwrap();
         assert_eq!(decode(&row, &clock).as_ref(), Some(&window));
-        assert_eq!(counts_of(&row, Offset(0)), None);
+        assert_eq!(counts_of(&row, Offset(0), &Gaps::NONE), None);
         let without_gaps = [&FORMAT_2[..FORMAT_2.len() - 1], &[4]].concat();
         assert_eq!(encode(&window, origin_of(&row).unwrap(), &clock), without_gaps);
     }
@@ -293,6 +303,8 @@ mod tests {
         let origin = Origin { is_old_format: false, ..origin_of(&row(FORMAT_2)).unwrap() };
         let row = row(&encode(&window, origin, &clock));
         assert_eq!(decode(&row, &earlier), Some(window));
-        assert_eq!(counts_of(&row, Offset(500)), Some(Counts { deleted: 307, ..counts }));
+        assert_eq!(counts_of(&row, Offset(500), &Gaps::NONE), Some(Counts { deleted: 307, ..counts }));
+        let gaps = Gaps::from_iter([480..490, 495..600]);
+        assert_eq!(counts_of(&row, Offset(500), &gaps), Some(Counts { deleted: 292, ..counts }));
     }
 }

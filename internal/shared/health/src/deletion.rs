@@ -1,7 +1,7 @@
 //! The plan of a change that deletes records: how many go, which groups have not read them, and whether a confirmation still holds.
 //!
-//! The command line and the HTTP API observe the topics in their own ways. Counts are differences of offsets. They are upper bounds,
-//! because compaction leaves gaps, and because the markers of transactions have offsets too.
+//! The command line and the HTTP API observe the topics in their own ways. Counts are differences of offsets, without the gaps
+//! of restores. They are upper bounds, because compaction removes records, and because the markers of transactions have offsets too.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -10,7 +10,7 @@ use std::{
 
 use ottla_lean::SortedMap;
 
-use crate::{lag::records_behind, shortened};
+use crate::{gaps::Gaps, lag::records_behind, shortened};
 
 /// How many topics a plan names, and how many groups for each. It counts the rest.
 const NAMES_SHOWN: usize = 5;
@@ -42,6 +42,7 @@ pub struct Contents {
 #[derive(Clone)]
 pub struct Partition {
     pub offsets: Range<i64>,
+    pub gaps: Gaps,
     pub bytes: Option<u64>,
     /// The first offset that stays: the one that the user has named, or that of the first record which is young enough.
     /// `None` if none is known to stay.
@@ -63,7 +64,7 @@ pub struct Loss {
     /// The topic's id and the change. A confirmation is only for these.
     subject: String,
     /// The offsets that go, for each partition. `None` if they are unknown.
-    cuts: Option<Vec<Range<i64>>>,
+    cuts: Option<Vec<Partition>>,
     text: String,
     /// The groups with the most unread records, and their numbers.
     readers: Vec<(String, u64)>,
@@ -95,7 +96,7 @@ impl Plan {
         let Some(loss) = self.losses.get_mut(topic) else { return };
         let unread = loss.cuts.iter().flatten().enumerate().map(|(partition, cut)| {
             let Place { offset, backlog } = place(partition);
-            let behind = records_behind(offset.unwrap_or(cut.start), cut.clone());
+            let behind = records_behind(offset.unwrap_or(0), cut.offsets.clone(), &cut.gaps);
             behind.min(backlog.unwrap_or(i64::MAX)).max(0).unsigned_abs()
         });
         let unread = unread.fold(0, u64::saturating_add);
@@ -166,12 +167,14 @@ impl Plan {
 
 impl Contents {
     pub(crate) fn records(&self) -> Option<u64> {
-        Some(count(self.partitions.as_ref()?.iter().map(|it| it.offsets.clone())))
+        self.partitions.as_deref().map(count)
     }
 
     /// The offsets before `end` in each partition.
-    pub(crate) fn cuts(&self, end: &dyn Fn(&Partition) -> Option<i64>) -> Option<Vec<Range<i64>>> {
-        let cut = |it: &Partition| Some(it.offsets.start..end(it)?.min(it.offsets.end));
+    pub(crate) fn cuts(&self, end: &dyn Fn(&Partition) -> Option<i64>) -> Option<Vec<Partition>> {
+        let cut = |it: &Partition| {
+            Some(Partition { offsets: it.offsets.start..end(it)?.min(it.offsets.end), ..it.clone() })
+        };
         self.partitions.as_ref()?.iter().map(cut).collect()
     }
 }
@@ -181,7 +184,7 @@ impl Loss {
     pub fn of_request(contents: &Contents) -> Self {
         let topic = &contents.topic;
         let cuts = contents.cuts(&|it| Some(it.kept_from.unwrap_or(i64::MAX)));
-        let text = match cuts.as_ref().map(|it| count(it.iter().cloned())).zip(contents.records()) {
+        let text = match cuts.as_deref().map(count).zip(contents.records()) {
             None => format!("It is unknown how many records topic {topic} loses."),
             Some((0, _)) => format!("Topic {topic} loses no records."),
             Some((lost, all)) => format!("Topic {topic} loses {} at once.", share(lost, all, "up to")),
@@ -189,12 +192,7 @@ impl Loss {
         Self::new(contents, "", cuts, text)
     }
 
-    pub(crate) fn new(
-        contents: &Contents,
-        change: &str,
-        cuts: Option<Vec<Range<i64>>>,
-        text: String,
-    ) -> Self {
+    pub(crate) fn new(contents: &Contents, change: &str, cuts: Option<Vec<Partition>>, text: String) -> Self {
         let subject = format!("{} {change}", contents.id);
         Self {
             topic: contents.topic.clone(),
@@ -208,7 +206,7 @@ impl Loss {
     }
 
     fn records(&self) -> Option<u64> {
-        self.cuts.as_ref().map(|it| count(it.iter().cloned()))
+        self.cuts.as_deref().map(count)
     }
 
     fn paragraph(&self) -> String {
@@ -226,8 +224,11 @@ impl Loss {
     }
 }
 
-pub(crate) fn count(ranges: impl Iterator<Item = Range<i64>>) -> u64 {
-    ranges.map(|it| records_behind(it.start, it).unsigned_abs()).fold(0, u64::saturating_add)
+pub(crate) fn count(partitions: &[Partition]) -> u64 {
+    partitions
+        .iter()
+        .map(|it| it.gaps.records(it.offsets.clone()).unsigned_abs())
+        .fold(0, u64::saturating_add)
 }
 
 /// Such as "up to 3 of its 5 records".
@@ -247,6 +248,7 @@ mod tests {
     fn plan(id: &str, end: i64, offset: i64) -> Plan {
         let partitions = [(10..end, None), (0..30, Some(20))].map(|(offsets, kept_from)| Partition {
             offsets,
+            gaps: Gaps::NONE,
             bytes: None,
             kept_from,
         });

@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::{
     Cause,
     consumers::{GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED},
+    gaps::Gaps,
     queues::{QUEUE_FAILING, QUEUE_PAUSED, QUEUE_STALLED},
 };
 
@@ -45,9 +46,9 @@ pub enum Verdict {
     Unknown,
 }
 
-/// The lag of a group at `position` in a partition whose log has these offsets. Deleted records do not count, because nobody can read them.
-pub fn records_behind(position: i64, log: Range<i64>) -> i64 {
-    log.end.saturating_sub(position.max(log.start)).max(0)
+/// The lag of a group at `position` in a partition whose log has these offsets. Deleted records and gaps do not count.
+pub fn records_behind(position: i64, log: Range<i64>, gaps: &Gaps) -> i64 {
+    gaps.records(position.max(log.start)..log.end)
 }
 
 pub fn judge(look: &Look<'_>) -> Verdict {
@@ -74,8 +75,10 @@ mod tests {
 
     #[test]
     fn only_records_that_exist_are_lag() {
-        assert_eq!([1, 100, 130, 150, i64::MAX].map(|it| records_behind(it, 100..150)), [50, 50, 20, 0, 0]);
-        assert_eq!(records_behind(1, 50_001..50_001), 0);
+        let behind = |position| records_behind(position, 100..150, &Gaps::NONE);
+        assert_eq!([1, 100, 130, 150, i64::MAX].map(behind), [50, 50, 20, 0, 0]);
+        assert_eq!(records_behind(1, 50_001..50_001, &Gaps::NONE), 0);
+        assert_eq!(records_behind(1, 100..150, &Gaps::from_iter([90..110, 120..145])), 15);
     }
 
     #[test]

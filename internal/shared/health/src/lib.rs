@@ -7,6 +7,7 @@
 //! | [`consumers`] | judges groups and queues by their history |
 //! | [`certificate`], [`disk`], [`queues`], [`transaction`] | the rule of each subject, and its causes |
 //! | [`cluster`] | the faults of a cluster's database and bucket |
+//! | [`gaps`] | the offsets that restores have skipped |
 //! | [`lag`] | counts the lag of a group, and judges the group by a single look at it |
 //! | [`reset`] | plans new offsets for a group or a queue |
 //! | [`deletion`] | the plan of a change that deletes records, and its confirmation |
@@ -18,6 +19,7 @@ pub mod cluster;
 pub mod consumers;
 pub mod deletion;
 pub mod disk;
+pub mod gaps;
 mod importance;
 pub mod lag;
 pub mod queues;

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
+use crate::gaps::Gaps;
+
 /// What a reset covers: the topics or partitions that the user has named, or else each whole topic in which the group has an offset.
 /// The partitions with an offset would be too few, because consumers commit nothing where they have read nothing.
 pub fn scope<'a, Selection>(
@@ -19,6 +21,7 @@ pub fn scope<'a, Selection>(
 pub struct Standing {
     /// The offsets of the partition's log.
     pub log: Range<i64>,
+    pub gaps: Gaps,
     /// The committed offset, or the start offset of a queue.
     pub offset: Option<i64>,
     /// How many jobs a queue has finished after its start offset. `None` for a consumer group, or if the number is unknown.
@@ -47,12 +50,12 @@ impl Standing {
     pub fn plan(&self, wanted: Move) -> Option<Change> {
         let wanted = match wanted {
             Move::To(offset) => offset,
-            Move::By(distance) => self.offset?.saturating_add(distance),
+            Move::By(distance) => self.gaps.shift(self.offset?, distance),
         };
         let new = wanted.min(self.log.end).max(self.log.start);
         let again = self.offset.zip(self.finished).map(|(old, finished)| {
-            let before_old = old.saturating_sub(new).max(0);
-            before_old.saturating_add(finished.max(0)).min(self.log.end.saturating_sub(new))
+            let before_old = self.gaps.records(new..old);
+            before_old.saturating_add(finished.max(0)).min(self.gaps.records(new..self.log.end))
         });
         Some(Change { old: self.offset, new, is_clamped: new != wanted, again })
     }
@@ -71,14 +74,14 @@ mod tests {
 
     #[test]
     fn a_partition_without_an_offset_is_moved_but_not_shifted() {
-        let standing = Standing { log: 5..9, offset: None, finished: None };
+        let standing = Standing { log: 5..9, gaps: Gaps::NONE, offset: None, finished: None };
         let change = Change { old: None, new: 5, is_clamped: true, again: None };
         assert_eq!([standing.plan(Move::To(2)), standing.plan(Move::By(1))], [Some(change), None]);
     }
 
     #[test]
     fn a_queue_counts_the_finished_jobs_on_both_sides_of_its_start() {
-        let standing = Standing { log: 2..10, offset: Some(5), finished: Some(4) };
+        let standing = Standing { log: 2..10, gaps: Gaps::NONE, offset: Some(5), finished: Some(4) };
         let again = [0, 5, 8, 99].map(|offset| standing.plan(Move::To(offset)).unwrap().again);
         assert_eq!(again, [7, 4, 2, 0].map(Some));
         let change = standing.plan(Move::By(0)).unwrap();

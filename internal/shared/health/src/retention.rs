@@ -96,8 +96,7 @@ impl Shrinking {
         if all == Some(0) {
             return None;
         }
-        let lost =
-            |end: &dyn Fn(&Partition) -> Option<i64>| Some(count(contents.cuts(end)?.into_iter())).zip(all);
+        let lost = |end: &dyn Fn(&Partition) -> Option<i64>| Some(count(&contents.cuts(end)?)).zip(all);
         let interval = check_interval.and_then(|it| u64::try_from(it.as_millis()).ok());
         let within = interval.map(|ms| format!(", within {}", in_words(ms, &TIME_UNITS))).unwrap_or_default();
         let mut sentences = Vec::new();
@@ -187,13 +186,13 @@ fn end_by_age(partition: &Partition) -> i64 {
 }
 
 /// An estimate for records of equal size, because Kafka's protocol tells only the size of a whole partition.
-fn end_by_size(Partition { offsets, bytes, .. }: &Partition, limit: u64) -> Option<i64> {
-    let records = u128::from(count([offsets.clone()].into_iter()));
+fn end_by_size(Partition { offsets, gaps, bytes, .. }: &Partition, limit: u64) -> Option<i64> {
+    let records = u128::from(gaps.records(offsets.clone()).unsigned_abs());
     if records == 0 {
         return Some(offsets.start);
     }
     let kept = (records * u128::from(limit)).checked_div((*bytes)?.into()).unwrap_or(records).min(records);
-    Some(offsets.end.saturating_sub_unsigned(kept as u64))
+    Some(gaps.shift(offsets.end, -(kept as i64)))
 }
 
 /// The lost records among all, in words. `None` if there are none.
@@ -216,10 +215,11 @@ fn in_words(amount: u64, units: &[(u64, &str)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::deletion::Plan;
+    use crate::{deletion::Plan, gaps::Gaps};
 
     /// Of its 1,200 records in 1.5 MiB, 200 are young enough.
-    const FILLED: Partition = Partition { offsets: 100..1300, bytes: Some(3 << 19), kept_from: Some(1100) };
+    const FILLED: Partition =
+        Partition { offsets: 100..1300, gaps: Gaps::NONE, bytes: Some(3 << 19), kept_from: Some(1100) };
 
     /// The settings have the form `name=value name=value`.
     fn warning(old: &str, new: &str, partition: Option<Partition>) -> Option<String> {

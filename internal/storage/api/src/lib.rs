@@ -6,12 +6,12 @@
 //! [`Cluster`] in `ottla-storage-cluster`, and the one in memory, for tests, in `ottla-storage-memory`.
 //!
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O,
-//! except that [`SystemClock`] and [`SystemRandom`] read the clock and the entropy of the machine.
+//! except that [`SystemClock`] and [`SystemRandom`] read the clock and the entropy of the machine, and that [`OptionalCall`] tries system calls.
 //!
 //! Modules:
 //! - `storage` and `log` have the main traits. Each store has its own file.
 //! - The storages cannot import the engine, so their shared rules are here: `producers` for sequences and duplicates,
-//!   `admission` for the batches of transactions, `compaction`, `tombstones`, `erasure`, `read_ahead`, `log_rules` and `faults`.
+//!   `admission` for the batches of transactions, `compaction`, `tombstones`, `erasure`, `gaps`, `read_ahead`, `log_rules` and `faults`.
 //! - `objects` is the trait of a bucket. `key_pages` puts its listings in order, and `bucket_probe` tries it.
 //! - `conditions` is the table of the broker's health, and `time` judges the age of data after a jump of the clock.
 
@@ -30,6 +30,7 @@ mod deletion_notes;
 mod disk;
 pub mod erasure;
 mod faults;
+pub mod gaps;
 mod groups;
 mod key_pages;
 mod log;
@@ -38,6 +39,7 @@ mod log_transactions;
 mod metrics;
 mod objects;
 mod offsets;
+mod optional_calls;
 mod peers;
 mod producers;
 mod queues;
@@ -91,6 +93,7 @@ pub use offsets::{
     Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
     OffsetTopic,
 };
+pub use optional_calls::{OptionalCall, SYS_CACHESTAT};
 pub use peers::{PEER_BYTES_MAX, PeerCall, PeerError, PeerService};
 pub use producers::{
     PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,

@@ -2,12 +2,13 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, RwLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use ottla_health::gaps::Gaps;
 use ottla_records::BatchHeader;
 
 use crate::{conditions::Case, deletion_notes::DeletionNotes};
@@ -94,6 +95,7 @@ pub struct LogTraffic {
     /// The answered fetches, with or without records.
     pub fetches: Counter,
     pub(crate) deletions: DeletionNotes,
+    pub(crate) gaps: RwLock<Gaps>,
 }
 
 impl DeletionNotes {

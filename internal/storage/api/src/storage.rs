@@ -106,6 +106,11 @@ pub trait Storage: Any + Send + Sync {
         None
     }
 
+    /// Whether a single broker must acknowledge no record, because another machine may have taken its place. This does no I/O.
+    fn lacks_lease(&self) -> bool {
+        false
+    }
+
     /// Sets how long the continuous backup keeps earlier moments.
     fn set_backup_history(&self, _history: Duration) {}
 
@@ -128,7 +133,7 @@ pub trait Storage: Any + Send + Sync {
     fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver);
 
     /// Appends the marker of a transaction. It follows every batch that any appender has accepted before this call.
-    /// On a full disk, a log may skip a marker that ends nothing.
+    /// On a full disk, a log may skip a producer's marker that ends nothing. A start also appends [gaps](crate::gaps) with it.
     fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket;
 
     /// Opens the log with this id: a recovered one, or a new empty one. Each id is opened only once.

@@ -8,7 +8,7 @@ use ottla_records::{
 };
 use ottla_storage::{
     Access, AclRow, Disk, FileKind, NewTopic, ORDER_TOPIC, ORDER_VIEW, OffsetKey, OffsetRow, SchemaChange,
-    SchemaKey, SecurityChange, SecurityRows, Storage, TopicRow, TopicState, UserRow,
+    SchemaKey, SecurityChange, SecurityRows, Storage, TopicRow, TopicState, UserRow, gaps::SKIPPED_OFFSETS,
 };
 use ottla_storage_files::{
     repair_swap,
@@ -16,10 +16,7 @@ use ottla_storage_files::{
 };
 use ottla_storage_local::{LocalStorage, RealDisk, StateError};
 use ottla_storage_state::{FoundLogs, GroupPart, ReadOnlyStateDb, Salvage, edit};
-use ottla_storage_tools::{
-    inspect,
-    repair::{Repair, SKIPPED_OFFSETS},
-};
+use ottla_storage_tools::{inspect, repair::Repair};
 use ottla_testing_internal::{NOTHING, PowerCut, SimDisk, scratch_dir};
 use tempfile::TempDir;
 

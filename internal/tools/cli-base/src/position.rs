@@ -1,23 +1,29 @@
 //! A place in a partition as the user writes it, and its offset.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
+    ops::Range,
     str::FromStr,
     time::Duration,
 };
 
 use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, tz::TimeZone};
 use ottla_client::{Admin, admin::OffsetSpec};
+use ottla_health::gaps::{Gaps, SKIPPED_OFFSETS};
 use ottla_lean::SortedSet;
+use serde_json::json;
 
 use crate::{
     failure::{Failure, Result},
     lookup::Partition,
-    units,
+    operator, units,
 };
 
 /// Longer durations could overflow a point in time.
 const DURATION_MAX: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
+
+/// The most topics in one question for gaps.
+const GAP_TOPICS_MAX: usize = 200;
 
 /// Explains positions at the end of a command's help.
 pub const HELP: &str = "\
@@ -29,6 +35,9 @@ A POSITION is one of:
   @1772366400000         the same, in milliseconds since 1970
   90s, 15m, 2h, 7d       the first record of the last 90 seconds, and so on";
 
+/// A topic, a partition and its gaps, as a broker lists them.
+type ListedGaps = (String, i32, Vec<Range<i64>>);
+
 /// A place in a partition.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Position {
@@ -37,7 +46,7 @@ pub enum Position {
     /// The place after the last record.
     End,
     Offset(i64),
-    /// This many offsets before the end.
+    /// This many offsets before the end, without the gaps of restores.
     BeforeEnd(i64),
     /// The first record since this time, in milliseconds since 1970. The end if there is none.
     Time(i64),
@@ -56,11 +65,9 @@ impl Position {
             Self::Offset(offset) => vec![offset; partitions.len()],
             Self::BeforeEnd(count) => {
                 let (starts, ends) = (bound(OffsetSpec::Earliest).await?, bound(OffsetSpec::Latest).await?);
-                starts
-                    .into_iter()
-                    .zip(ends)
-                    .map(|(start, end)| end.saturating_sub(count).max(start))
-                    .collect()
+                let gaps = gaps(admin, partitions, ends.iter().copied()).await?;
+                let logs = starts.into_iter().zip(ends).zip(gaps);
+                logs.map(|((start, end), gaps)| gaps.shift(end, -count).max(start)).collect()
             }
             Self::Time(time) => {
                 // The ends come first, so that a record which arrives between the two calls is not passed over.
@@ -131,6 +138,25 @@ pub async fn bounds(admin: &Admin, partitions: &[Partition]) -> Result<Vec<Optio
         })
         .collect();
     Ok(partitions.iter().map(|partition| found.get(partition).copied()).collect())
+}
+
+/// The gaps that restores have left in partitions with these ends, in the same order. Kafka and older brokers have none.
+pub async fn gaps(
+    admin: &Admin,
+    partitions: &[Partition],
+    ends: impl Iterator<Item = i64>,
+) -> Result<Vec<Gaps>> {
+    let long = partitions.iter().zip(ends).filter(|(_, end)| *end >= SKIPPED_OFFSETS);
+    let topics = Vec::from_iter(BTreeSet::from_iter(long.map(|((topic, _), _)| &**topic)));
+    let mut found = HashMap::<Partition, Gaps>::new();
+    for topics in topics.chunks(GAP_TOPICS_MAX) {
+        let listed: Option<Vec<ListedGaps>> =
+            operator::call_any(admin, &json!({ "offset_gaps": topics })).await?;
+        for (topic, number, gaps) in listed.unwrap_or_default() {
+            found.insert((topic.into(), number), Gaps::from_iter(gaps));
+        }
+    }
+    Ok(partitions.iter().map(|partition| found.get(partition).cloned().unwrap_or_default()).collect())
 }
 
 async fn list(admin: &Admin, partitions: &[Partition], spec: OffsetSpec) -> Result<Vec<Option<i64>>> {

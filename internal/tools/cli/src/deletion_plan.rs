@@ -98,8 +98,11 @@ async fn ask_leaders(admin: &Admin, wanted: &[(&str, Option<i64>)]) -> Result<Ha
     let partitions = topics.iter().map(|it| lookup::partitions(it, &[])).collect::<Result<Vec<_>>>()?;
     let all = partitions.concat();
     let (bounds, sizes) = tokio::join!(position::bounds(admin, &all), cluster::sizes(admin, &topics));
+    let bounds = bounds?;
+    let gaps = position::gaps(admin, &all, bounds.iter().map(|it| it.map_or(0, |(_, end)| end))).await?;
+    let gaps: HashMap<_, _> = all.iter().zip(gaps).collect();
     let bounds: HashMap<_, _> =
-        all.iter().zip(bounds?).filter_map(|(it, bounds)| Some((it, bounds?))).collect();
+        all.iter().zip(bounds).filter_map(|(it, bounds)| Some((it, bounds?))).collect();
     let times: HashMap<_, _> = wanted.iter().copied().collect();
     let searches =
         bounds.iter().filter(|(_, (start, end))| start < end).filter_map(|((topic, number), _)| {
@@ -114,7 +117,7 @@ async fn ask_leaders(admin: &Admin, wanted: &[(&str, Option<i64>)]) -> Result<Ha
             None => None,
         };
         let bytes = sizes.get(key).and_then(|it| u64::try_from(*it).ok());
-        Some(Partition { offsets: start..end, bytes, kept_from })
+        Some(Partition { offsets: start..end, gaps: gaps.get(key)?.clone(), bytes, kept_from })
     };
     let contents = topics.iter().zip(&partitions).map(|(topic, keys)| Contents {
         topic: topic.name.clone(),
@@ -134,7 +137,7 @@ async fn add_groups(admin: &Admin, plan: &mut Plan) -> Result {
         };
         for topic in SortedSet::from_iter(progress.keys().map(|it| &it.0)) {
             plan.add_reader(&group.id, topic, &|partition| {
-                let found = progress.get(&(Arc::clone(topic), partition as i32)).copied().unwrap_or_default();
+                let found = progress.get(&(Arc::clone(topic), partition as i32)).cloned().unwrap_or_default();
                 Place { offset: found.committed, backlog: found.backlog }
             });
         }

@@ -14,7 +14,7 @@ use super::{
     Controller,
     configurations::{CHECK_INTERVAL, ConfigurationWatch},
 };
-use crate::{Topic, Topics, ownership::ShardWatch, settings::TopicSettings};
+use crate::{Topic, Topics, ownership::ShardWatch, restore_gaps, settings::TopicSettings};
 
 /// How long a request waits for the topics that other brokers have just created.
 const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -106,6 +106,7 @@ impl Controller {
         }
         if is_new_incarnation {
             self.adopt_topics(self.env.storage.topics().load().await?, true);
+            restore_gaps::load(&*self.env.storage, &self.catalog.topics()).await?;
         } else if current.topics != seen.topics {
             self.adopt_topics(self.env.storage.topics().changed_since(seen.topics).await?, false);
         }

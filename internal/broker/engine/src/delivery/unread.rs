@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_lean::SortedMap;
 use ottla_records::{Offset, Record};
-use ottla_storage::{Log, QueueChange, ReadError, ShareRow, StateStoreError};
+use ottla_storage::{Log, QueueChange, ReadError, ShareRow, StateStoreError, gaps::gaps_of};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
@@ -72,7 +72,8 @@ impl Delivery {
         for (partition, offsets) in &unread.offsets {
             // After this claim, the leader's next step fails, and the leader reads the position again.
             let row = self.claim_position(&topic, *partition as i32).await?;
-            let count = offsets.end - offsets.start.max(row.start.0);
+            let count =
+                gaps_of(&*topic.partitions[*partition]).records(offsets.start.max(row.start.0)..offsets.end);
             if count > 0 {
                 let row = ShareRow { start: Offset(offsets.end), version: row.version + 1, ..row };
                 self.env.storage.groups().change_queues(vec![QueueChange::Advance(row)]).await?;

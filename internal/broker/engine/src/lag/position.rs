@@ -5,7 +5,10 @@ use std::sync::Arc;
 use ottla_coordinator::share::Counts;
 use ottla_health::lag::records_behind;
 use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{Log, OffsetRow, ReadRequest};
+use ottla_storage::{
+    Log, OffsetRow, ReadRequest,
+    gaps::{Gaps, gaps_of},
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -27,6 +30,7 @@ pub struct Position {
     pub(super) start: Offset,
     /// For another broker's partition, `None` until that broker has told it.
     pub end: Option<Offset>,
+    pub(super) gaps: Gaps,
     /// Whether this broker leads the partition.
     pub is_led: bool,
     /// Only for a share group.
@@ -57,14 +61,14 @@ impl Position {
 
     pub fn lag(&self) -> Option<i64> {
         let end = self.end.filter(|_| self.is_committed());
-        let behind = || end.map(|end| records_behind(self.offset.0, self.start.0..end.0));
+        let behind = || end.map(|end| records_behind(self.offset.0, self.start.0..end.0, &self.gaps));
         self.backlog.map_or_else(behind, |it| it.records)
     }
 
     /// How many offsets the group has dealt with. A share group also finishes records after its start.
     pub(super) fn done(&self) -> i64 {
-        let finished = self.backlog.and_then(|it| Some(self.end?.0 - it.records?));
-        finished.unwrap_or(self.offset.0)
+        let finished = self.backlog.and_then(|it| Some(self.gaps.rank(self.end?.0) - it.records?));
+        finished.unwrap_or(self.gaps.rank(self.offset.0))
     }
 
     /// `None` if the topic has no such partition.
@@ -79,6 +83,7 @@ impl Position {
             offset,
             start: Offset::ZERO,
             end: None,
+            gaps: gaps_of(&**log),
             is_led,
             backlog: None,
             outcomes: None,

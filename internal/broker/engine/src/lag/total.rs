@@ -33,7 +33,7 @@ impl Total {
             (true, Some(known), _) => Self { known, ..Self::default() },
             (true, None, _) => Self { lacks_end: true, ..Self::default() },
             (false, _, Some(end)) => {
-                Self { uncommitted: end.0.saturating_sub(position.start.0).max(0), ..Self::default() }
+                Self { uncommitted: position.gaps.records(position.start.0..end.0), ..Self::default() }
             }
             (false, _, None) => Self::GAP,
         }

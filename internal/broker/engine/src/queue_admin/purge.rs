@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures_util::future::join_all;
 use ottla_lean::{SortedMap, boxed};
 use ottla_security::{Operation, ResourceKind};
+use ottla_storage::gaps::records_in;
 use serde::{Deserialize, Serialize};
 
 use super::{Check, QueueAdminError, check_protection, sources, unavailable};
@@ -48,14 +49,15 @@ pub async fn plan_purge(
     let (_, topics) = permitted_sources(broker, queue, check).await?;
     let logs = Vec::from_iter(topics.iter().flat_map(|it| &it.partitions));
     let led = logs.iter().filter(|log| broker.ownership().leads(log));
-    let led = Vec::from_iter(led.map(|log| (log.id().0, log.bounds())));
+    let led = Vec::from_iter(led.map(|log| (log, log.bounds())));
     // The jobs are counted last, so that a new one cannot be within the bounds without being counted.
     let progress = broker.queues().progress(queue).await.map_err(unavailable)?;
     let lags: BTreeMap<_, _> =
         progress.iter().filter_map(|it| Some((it.topic.partition(it.partition)?.id().0, it.lag?))).collect();
     let mut plan = PurgePlan { partitions: logs.len(), ..PurgePlan::default() };
     for (log, bounds) in led.into_iter().filter(|it| it.1.high_watermark.0 >= 0) {
-        let records = bounds.high_watermark.0 - bounds.log_start.0;
+        let records = records_in(&***log, bounds.log_start..bounds.high_watermark);
+        let log = log.id().0;
         plan.jobs += u64::try_from(lags.get(&log).copied().unwrap_or(records)).unwrap_or(0);
         plan.bounds.push((log, bounds.high_watermark.0));
     }

@@ -12,7 +12,7 @@ use std::{
 
 use ottla_lean::{SortedMap, boxed};
 use ottla_records::{BatchHeader, LogId, Offset};
-use ottla_storage::{Log, ReadRequest};
+use ottla_storage::{Log, ReadRequest, gaps::records_in};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -88,7 +88,8 @@ impl EmptyOffsets {
                 (count.offsets.end, count.empty) = (last.offsets.end, (last.empty - fetched.empty).max(0));
             }
         }
-        let offset_bytes = log_bytes / bounds.high_watermark.0.abs_diff(bounds.log_start.0).max(1);
+        let stored = records_in(&**log, bounds.log_start..bounds.high_watermark);
+        let offset_bytes = log_bytes / stored.max(1).unsigned_abs();
         let sample_end = start.saturating_add_unsigned(SAMPLE_BYTES / offset_bytes.max(1));
         while (count.empty > 0 || count.offsets.end <= sample_end)
             && self.extend(&mut count, log, end, isolation).await

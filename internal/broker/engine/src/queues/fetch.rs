@@ -4,7 +4,10 @@ use std::{ops::Range, time::Duration};
 
 use ottla_coordinator::share::{Acquired, BatchRecords, Holder, Taking, Took};
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
-use ottla_storage::{Read, ReadError, ReadPiece, ReadRequest};
+use ottla_storage::{
+    Read, ReadError, ReadPiece, ReadRequest,
+    gaps::{gaps_of, records_in},
+};
 
 use super::{
     context::QueueError,
@@ -12,7 +15,10 @@ use super::{
     queue::{Loaded, Queue},
     remaining_offsets::RemainingOffsets,
 };
-use crate::read::{AbortedList, Isolation, read_stored};
+use crate::{
+    read::{AbortedList, Isolation, read_stored},
+    share_rows,
+};
 
 /// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.
 const READ_BYTES_MIN: usize = 4096;
@@ -135,7 +141,7 @@ impl Queue {
     pub(super) fn wanted_offsets(&self) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
         let (has_lease, bounds) = (self.has_lease(), self.log.bounds());
         self.with(|it| {
-            it.is_dirty |= it.window.delete_before(bounds.log_start.0);
+            it.is_dirty |= share_rows::delete_before(&mut it.window, bounds.log_start, &gaps_of(&*self.log));
             if !has_lease {
                 it.awaits_lease = true;
                 return Ok(None);
@@ -155,7 +161,8 @@ impl Queue {
 
     pub(super) fn expected_bytes(&self, records: i64) -> usize {
         let bounds = self.log.bounds();
-        let each = self.log.size() / (bounds.high_watermark.0 - bounds.log_start.0).max(1).unsigned_abs() + 1;
+        let stored = records_in(&*self.log, bounds.log_start..bounds.high_watermark);
+        let each = self.log.size() / stored.max(1).unsigned_abs() + 1;
         usize::try_from(each.saturating_mul(records.unsigned_abs()))
             .unwrap_or(usize::MAX)
             .saturating_mul(2)

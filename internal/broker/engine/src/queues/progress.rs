@@ -9,7 +9,10 @@ use ottla_coordinator::share::Counts;
 use ottla_health::lag::records_behind;
 use ottla_lean::{SortedMap, SortedSet, boxed};
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
-use ottla_storage::{OffsetKey, PeerService, QueueChange, Shard, ShareRow, StateStoreError};
+use ottla_storage::{
+    OffsetKey, PeerService, QueueChange, Shard, ShareRow, StateStoreError,
+    gaps::{Gaps, gaps_of},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
@@ -140,18 +143,22 @@ impl Queues {
         let held = queue.and_then(|queue| queue.with(|it| it.window.held()).ok());
         let (mut finished, mut in_backoff) = (row.start.0.saturating_add(row.finished), None);
         let mut failures = 0;
+        let gaps = gaps_of(&**log);
         let mut finished_ahead = row.finished;
         if let Some(mut window) = share_rows::decode(row, &*self.context.env.clock) {
             failures = window.history().failures;
-            window.delete_before(first.0);
-            finished_ahead = window.finished();
+            share_rows::delete_before(&mut window, first, &gaps);
+            finished_ahead = (window.finished() - gaps.skipped(window.start()..window.end())).max(0);
             (finished, in_backoff) = (window.start() + window.finished(), Some(window.waiting()));
+            let unfetched = window.end().max(first.0)..end.0;
+            let mut empty = gaps.skipped(unfetched.clone());
             if is_led {
-                let unfetched = window.end().max(first.0)..end.0;
-                finished += self.empty_offsets.count(&row.key.group, log, unfetched, isolation).await;
+                // That count includes the gaps that it has reached.
+                empty = empty.max(self.empty_offsets.count(&row.key.group, log, unfetched, isolation).await);
             }
+            finished += empty;
         }
-        let lag = (end.0 >= 0).then(|| records_behind(finished, first.0..end.0));
+        let lag = (end.0 >= 0).then(|| records_behind(finished, first.0..end.0, &Gaps::NONE));
         Some(Progress {
             topic,
             partition,
@@ -160,7 +167,7 @@ impl Queues {
             lag,
             since: share_rows::origin_of(row).map(|it| it.time).filter(|it| *it != TimestampMs::NONE),
             in_flight: is_led.then(|| held.unwrap_or(0)),
-            outcomes: share_rows::counts_of(row, first),
+            outcomes: share_rows::counts_of(row, first, &gaps),
             in_backoff,
             has_http_workers: self.has_http_workers(&row.key.group),
             is_paused: false,

@@ -19,6 +19,7 @@ use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     BoxFuture, Log, PENDING_RECORDS_MAX, QueueChange, ReadError, ShareKey, ShareRow, StateStoreError,
     conditions::{Case, Named},
+    gaps::gaps_of,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -266,7 +267,7 @@ impl Queue {
         self.refresh().await?;
         let bounds = self.log.bounds();
         let (purged, written) = self.with(|it| {
-            it.window.delete_before(bounds.log_start.0);
+            share_rows::delete_before(&mut it.window, bounds.log_start, &gaps_of(&*self.log));
             (it.window.purge(it.settings.isolation.end(bounds).0.min(end)), self.store(it, None))
         })?;
         written.await?;

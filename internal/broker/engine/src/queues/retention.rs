@@ -11,7 +11,10 @@ use std::{
 
 use ottla_lean::{SortedMap, boxed};
 use ottla_records::{Offset, TopicId};
-use ottla_storage::{Log, ShareRow, StateStoreError};
+use ottla_storage::{
+    Log, ShareRow, StateStoreError,
+    gaps::{Gaps, gaps_of},
+};
 use tokio::time::sleep;
 
 use super::{
@@ -160,20 +163,22 @@ impl Queues {
         let age = Duration::from_millis(env.clock.wall().0.abs_diff(origin.deleted_at.0));
         if Some(age) >= QUEUE_DELETED.ends_after {
             env.conditions.clear(&QUEUE_DELETED, &case(String::new()).subject);
-        } else if let Some(counts) = share_rows::counts_of(row, Offset::ZERO) {
+        } else if let Some(counts) = share_rows::counts_of(row, Offset::ZERO, &Gaps::NONE) {
             report_deleted(counts.deleted, &topic.name, &**log, &env.conditions, &case);
         }
     }
 
     /// Whether a group has unfinished jobs before the start of a log. `rows` are its rows in the topic.
     fn has_lost_jobs(&self, rows: &[ShareRow], topic: &Topic, partition: i32, log_start: Offset) -> bool {
+        let gaps = topic.partition(partition).map(|log| gaps_of(&**log)).unwrap_or_default();
         let Some(row) = row_of(rows, topic, partition) else {
             let origin = row_of(rows, topic, 0).and_then(share_rows::origin_of);
-            return log_start.0 > 0 && origin.is_some_and(|it| i64::from(partition) >= it.partitions.into());
+            return gaps.rank(log_start.0) > 0
+                && origin.is_some_and(|it| i64::from(partition) >= it.partitions.into());
         };
         row.start < log_start
             && share_rows::decode(row, &*self.context.env.clock).is_some_and(|mut window| {
-                window.delete_before(log_start.0)
+                share_rows::delete_before(&mut window, log_start, &gaps)
                     || window.runs().any(|(offsets, run)| offsets.start < log_start.0 && run.page().is_some())
             })
     }
@@ -186,9 +191,9 @@ impl Queues {
     ) -> Result<(), QueueError> {
         let queue = self.open(group, topic, partition, &Arc::default())?;
         queue.refresh().await?;
-        let log_start = queue.log().bounds().log_start.0;
+        let log_start = queue.log().bounds().log_start;
         let written = queue.with(|it| {
-            it.window.delete_before(log_start);
+            share_rows::delete_before(&mut it.window, log_start, &gaps_of(&*queue.log));
             queue.store(it, None)
         })?;
         written.await?;

@@ -13,7 +13,9 @@ use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
     GroupKind, GroupListing, StateStoreError,
     conditions::{Cause, Command, Conditions, Severity},
-    deletion_notes, reader_position,
+    deletion_notes,
+    gaps::records_in,
+    reader_position,
 };
 
 use super::{
@@ -62,7 +64,7 @@ impl DiskHolds {
         let lags = refused.filter_map(|log| {
             let (hold, group) = self.0.get(&log.id())?;
             let bounds = log.bounds();
-            Some((bounds.high_watermark.0 - bounds.log_start.max(*hold).0, group))
+            Some((records_in(&**log, bounds.log_start.max(*hold)..bounds.high_watermark), group))
         });
         let (_, group) = lags.max()?;
         let detail = format!("group {} has not read its records", shortened(group));

@@ -7,8 +7,10 @@ use ottla_health::{
     lag::{LAG_MAX, records_behind},
 };
 use ottla_lean::SortedMap;
-use ottla_records::Offset;
-use ottla_storage::{GroupKind, GroupListing, StateStoreError};
+use ottla_storage::{
+    GroupKind, GroupListing, StateStoreError,
+    gaps::{gaps_of, records_in},
+};
 
 use super::{
     cases::{Excuse, Judged},
@@ -118,7 +120,8 @@ impl Reviewer<'_> {
         let is_recent = &|it: &Position| now <= it.fetched_at + FETCH_PAUSE_MAX;
         let reached =
             members.and_then(|it| positions.furthest(place.log().id(), &it.fetchers, now, is_recent));
-        matches!(place.stand, Stand::Queue { .. }) || reached >= Some(Offset(look.end))
+        matches!(place.stand, Stand::Queue { .. })
+            || reached.is_some_and(|it| gaps_of(&**place.log()).rank(it.0) >= look.end)
     }
 
     fn follow_habit(
@@ -176,8 +179,9 @@ impl Reviewer<'_> {
         if look.lag() == 0 {
             return None;
         }
-        let (size, offsets) =
-            (place.log().size(), bounds.high_watermark.0.abs_diff(bounds.log_start.0).max(1));
+        let size = place.log().size();
+        let offsets =
+            records_in(&**place.log(), bounds.log_start..bounds.high_watermark).max(1).unsigned_abs();
         let backlog = Backlog {
             age_ms: self.age_ms(tracked.timestamp),
             least_age_ms: tracked.least_age_ms,
@@ -197,7 +201,8 @@ impl Reviewer<'_> {
     ) -> Option<Excuse> {
         let shown_lag = |it: &Observed<'_>| match it.place.stand {
             Stand::Committed { offset, .. } => {
-                records_behind(offset.0, it.bounds.log_start.0..it.bounds.high_watermark.0)
+                let log = it.bounds.log_start.0..it.bounds.high_watermark.0;
+                records_behind(offset.0, log, &gaps_of(&**it.place.log()))
             }
             Stand::Queue { jobs, .. } => jobs,
             Stand::Fetching(_) | Stand::Fetched(_) | Stand::Uncommitted { .. } => 0,

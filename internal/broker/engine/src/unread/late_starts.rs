@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ottla_storage::{GroupListing, StateStoreError};
+use ottla_storage::{GroupListing, StateStoreError, gaps::records_in};
 
 use super::{
     places::Members,
@@ -58,7 +58,7 @@ impl Reviewer<'_> {
                 let start = log.bounds().log_start;
                 if let Some(to) = furthest.filter(|it| *it > start) {
                     tracing::info!("a consumer has skipped from offset {start} to {to} in {}", log.name());
-                    count.records += to.0.abs_diff(start.0);
+                    count.records += records_in(&**log, start..to).unsigned_abs();
                 }
             }
             losses::record(env, None, topic, LossCause::OldPosition, count, i64::MAX);

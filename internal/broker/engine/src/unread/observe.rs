@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_health::consumers::{Limits, Look, Verdict, Wait};
 use ottla_records::Offset;
-use ottla_storage::{GroupListing, LogBounds, deletion_notes};
+use ottla_storage::{GroupListing, LogBounds, deletion_notes, gaps::gaps_of};
 use tokio::time::timeout;
 
 use super::{
@@ -53,6 +53,7 @@ impl Reviewer<'_> {
             .copied()
             .or_else(|| self.broker.env().notebook.pages().faults.get(&key).copied());
         let end = bounds.last_stable.0;
+        let gaps = gaps_of(&**log);
         let (work, offset, idle_ms) = match place.stand {
             Stand::Committed { offset, at } => (offset.0, offset.0, self.broker.clock().wall().0 - at.0),
             Stand::Fetched(_) if known?.wait.verdict() == Verdict::Healthy => {
@@ -101,16 +102,18 @@ impl Reviewer<'_> {
             if let Some(to) =
                 self.skipped_to(group, place, from, (known.wait.work() != work).then_some(work)).await
             {
-                skipped = to.abs_diff(from);
+                skipped = gaps.records(from..to).unsigned_abs();
                 (empty_until, timestamp) = (empty_until.max(to), None);
             }
         }
+        // A look numbers the records without the gaps.
         let look_from = |empty_until: i64| {
             let position = match place.stand {
-                Stand::Queue { jobs, .. } => bounds.high_watermark.0 - jobs,
+                Stand::Queue { jobs, .. } => gaps.rank(bounds.high_watermark.0) - jobs,
                 _ => 0,
             };
-            Look { work, position: position.max(empty_until).max(bounds.log_start.0), end, at: now }
+            let position = position.max(gaps.rank(empty_until.max(bounds.log_start.0)));
+            Look { work, position, end: gaps.rank(end), at: now }
         };
         let is_old = known.is_some_and(|it| {
             it.wait.has_waited(look_from(empty_until), limits.patience_ms(self.patience_ms))
@@ -205,6 +208,7 @@ fn lost_records(place: &Place, first: i64, is_first_readable: bool, pass: &mut P
     // Consumers of transactions stop before the last marker. Older releases have deleted such markers without a note.
     let notes = deletion_notes(&**log);
     let may_have_markers = notes.has_markers() || (pass.is_first_count && notes.cause_of(start).is_none());
-    let may_be_marker = start.0 - first == 1 && !is_first_readable && may_have_markers;
-    if may_be_marker { 0 } else { u64::try_from(start.0 - first.max(counted.0)).unwrap_or(0) }
+    let gaps = gaps_of(&**log);
+    let may_be_marker = gaps.records(first..start.0) == 1 && !is_first_readable && may_have_markers;
+    if may_be_marker { 0 } else { gaps.records(first.max(counted.0)..start.0).unsigned_abs() }
 }

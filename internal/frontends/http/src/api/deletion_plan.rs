@@ -14,7 +14,7 @@ use ottla_health::{
     retention::{PAUSED, Retention, Shrinking},
 };
 use ottla_lean::SortedMap;
-use ottla_storage::GroupKind;
+use ottla_storage::{GroupKind, Log, gaps::gaps_of};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
@@ -188,12 +188,14 @@ async fn of_changes(request: &Request, changes: Vec<(&Topic, Shrinking)>) -> Pla
 }
 
 fn contents(topic: &Topic, found: &[Option<Led>]) -> Contents {
-    let partition = |Led { extent, found, .. }| Partition {
+    let partition = |Led { extent, found, .. }, log: &dyn Log| Partition {
         offsets: extent.start..extent.end,
+        gaps: gaps_of(log),
         bytes: extent.bytes.try_into().ok(),
         kept_from: found,
     };
-    let partitions = found.iter().map(|it| it.map(partition)).collect();
+    let partitions =
+        found.iter().zip(&topic.partitions).map(|(led, log)| Some(partition((*led)?, &**log))).collect();
     Contents { topic: topic.name.to_string(), id: topic.id.to_string(), partitions }
 }
 

@@ -14,7 +14,7 @@ use ottla_engine::{
 use ottla_health::reset::{Change, Move, Standing, scope};
 use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex};
-use ottla_storage::{OffsetKey, OffsetRow, Shard};
+use ottla_storage::{OffsetKey, OffsetRow, Shard, gaps::gaps_of};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -221,6 +221,11 @@ impl Reset {
             for ((name, partition, position), led) in current.into_iter().zip(found) {
                 let standing = Standing {
                     log: led.extent.start..led.extent.end,
+                    gaps: find(name)?
+                        .partitions
+                        .get(partition)
+                        .map(|log| gaps_of(&**log))
+                        .unwrap_or_default(),
                     offset: position.map(|it| it.offset.0),
                     finished: position.and_then(|it| it.finished_ahead),
                 };

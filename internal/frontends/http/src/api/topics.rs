@@ -15,7 +15,7 @@ use ottla_engine::{
 };
 use ottla_health::deletion::Plan;
 use ottla_lean::LeanSort;
-use ottla_storage::Shard;
+use ottla_storage::{Log, Shard};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -284,10 +284,10 @@ struct Sums {
 }
 
 impl Sums {
-    fn of(extents: &[Extent], (bytes_in, bytes_out): (f64, f64)) -> Self {
+    fn of(extents: &[(Extent, &dyn Log)], (bytes_in, bytes_out): (f64, f64)) -> Self {
         Self {
-            records: Some(extents.iter().map(Extent::records).fold(0, i64::saturating_add)),
-            bytes: Some(extents.iter().map(|it| it.bytes).fold(0, i64::saturating_add)),
+            records: Some(extents.iter().map(|(it, log)| it.records(*log)).fold(0, i64::saturating_add)),
+            bytes: Some(extents.iter().map(|(it, _)| it.bytes).fold(0, i64::saturating_add)),
             bytes_in_rate: Some(bytes_in),
             bytes_out_rate: Some(bytes_out),
         }
@@ -340,7 +340,7 @@ impl<'a> Usage<'a> {
 
     fn sums(&self, topic: &Topic) -> Sums {
         let broker = self.request.broker();
-        let extents = topic.partitions.iter().map(|log| self.others.extent(broker, log));
+        let extents = topic.partitions.iter().map(|log| Some((self.others.extent(broker, log)?, &**log)));
         let Some(extents) = extents.collect::<Option<Vec<_>>>() else { return Sums::default() };
         let (own, others) = (self.request.services.rates.of_topic(topic.id), self.others.rates(topic));
         let sums = Sums::of(&extents, (own.0 + others.0, own.1 + others.1));
@@ -378,7 +378,8 @@ impl<'a> Usage<'a> {
         self.sums(topic).write(&mut item);
         let broker = self.request.broker();
         if broker.capabilities().moves_shards {
-            let led = Vec::from_iter(topic.partitions.iter().filter_map(|log| Extent::of(broker, log)));
+            let led = topic.partitions.iter().filter_map(|log| Some((Extent::of(broker, log)?, &**log)));
+            let led = Vec::from_iter(led);
             item["led"] = json!({ "partitions": led.len() });
             Sums::of(&led, self.request.services.rates.of_topic(topic.id)).write(&mut item["led"]);
         }

@@ -16,7 +16,7 @@ use ottla_engine::{
 };
 use ottla_lean::SortedMap;
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{Log, Shard, TimeQuery};
+use ottla_storage::{Log, Shard, TimeQuery, gaps::gaps_of};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -69,15 +69,15 @@ impl Extent {
         })
     }
 
-    pub(crate) fn records(&self) -> i64 {
-        self.end.saturating_sub(self.start)
+    pub(crate) fn records(&self, log: &dyn Log) -> i64 {
+        gaps_of(log).records(self.start..self.end)
     }
 }
 
 /// Differences have fewer digits than offsets.
 impl From<Extent> for [i64; 4] {
     fn from(it: Extent) -> Self {
-        [it.end, it.records(), it.end.saturating_sub(it.stable), it.bytes]
+        [it.end, it.end.saturating_sub(it.start), it.end.saturating_sub(it.stable), it.bytes]
     }
 }
 

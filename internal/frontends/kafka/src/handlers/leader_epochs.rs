@@ -4,11 +4,18 @@ use std::sync::Arc;
 
 use ottla_protocol::{ErrorCode, messages::fetch::FetchPartition};
 use ottla_records::{LeaderEpoch, Offset};
-use ottla_storage::{EpochEnd, Log};
+use ottla_storage::{EpochEnd, Log, gaps::gaps_of};
+
+/// The end of a leader epoch for a client that looks for truncation. It includes a gap that follows the epoch, because the client may
+/// have read the lost records there, and continues behind the gap without a reset.
+pub(super) fn end_with_gap(log: &Arc<dyn Log>, current: LeaderEpoch, epoch: LeaderEpoch) -> Option<EpochEnd> {
+    let end = end_of_epoch(log, current, epoch)?;
+    Some(EpochEnd { end_offset: Offset(gaps_of(&**log).pass(end.end_offset.0)), ..end })
+}
 
 /// The end of a leader epoch, like [`Log::end_of_epoch`], but including the `current` epoch. The log
 /// itself learns of an epoch only when its first record is written.
-pub(super) fn end_of_epoch(log: &Arc<dyn Log>, current: LeaderEpoch, epoch: LeaderEpoch) -> Option<EpochEnd> {
+fn end_of_epoch(log: &Arc<dyn Log>, current: LeaderEpoch, epoch: LeaderEpoch) -> Option<EpochEnd> {
     if epoch < LeaderEpoch(0) || epoch > current {
         return None;
     }
@@ -35,7 +42,7 @@ pub(super) fn diverging(
     if from.last_fetched_epoch < 0 {
         return Ok(None);
     }
-    let end = end_of_epoch(log, current, LeaderEpoch(from.last_fetched_epoch))
+    let end = end_with_gap(log, current, LeaderEpoch(from.last_fetched_epoch))
         .ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
     let behind = end.epoch.0 < from.last_fetched_epoch || end.end_offset.0 < from.fetch_offset;
     Ok(behind.then_some(end))

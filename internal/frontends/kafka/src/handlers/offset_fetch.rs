@@ -8,6 +8,7 @@
 //! open transaction has an offset for it (KIP-447).
 //!
 //! A requested partition without a commit gets the group's [position](ottla_engine::positions), if it has one.
+//! A commit in the [gap](ottla_storage::gaps) of a restore is answered as the gap's end, so that Kafka's tools show no false lag.
 //!
 //! Offsets come with the metadata that clients stored with them. To keep responses in proportion to requests,
 //! each partition is answered once, and the size of a response is limited.
@@ -32,7 +33,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{Offset, PartitionIndex, TopicId};
-use ottla_storage::{OffsetKey, OffsetRow};
+use ottla_storage::{OffsetKey, OffsetRow, gaps::gaps_of};
 
 use super::groups::code;
 use crate::{
@@ -199,7 +200,7 @@ impl Fetch {
             let (page, behind) = rest.split_at(rest.len().min(PAGE));
             let rows =
                 self.context.groups.fetch_offsets(&group.group_id, claim.clone(), page.to_vec()).await?;
-            for row in rows {
+            for row in rows.into_iter().map(|row| past_gap(&topics, row)) {
                 self.count(PARTITION_BYTES + row.metadata.len())?;
                 commits.extend((row.offset.0 >= 0).then_some((row.key, row.offset)));
                 if let Some(&(topic, partition)) = places.get(&row.key) {
@@ -295,7 +296,8 @@ impl Fetch {
         loop {
             let groups = &self.context.groups;
             let page = groups.fetch_offset_page(&group.group_id, claim.clone(), from, PAGE).await?;
-            for row in page.rows {
+            let topics = self.context.broker().topics();
+            for row in page.rows.into_iter().map(|row| past_gap(&topics, row)) {
                 let is_next = last.is_none_or(|(topic, _)| topic != row.key.topic);
                 if is_next {
                     let context = &self.context;
@@ -419,6 +421,12 @@ fn uncommitted(key: OffsetKey, offset: Offset) -> OffsetFetchResponsePartitions 
         committed_offset: offset.0,
         ..without_offset(key.partition.0, ErrorCode::NONE)
     }
+}
+
+fn past_gap(topics: &Topics, row: OffsetRow) -> OffsetRow {
+    let log = topics.with_id(row.key.topic).and_then(|topic| topic.partition(row.key.partition.0));
+    let offset = log.map_or(row.offset, |log| Offset(gaps_of(&**log).pass(row.offset.0)));
+    OffsetRow { offset, ..row }
 }
 
 fn committed(row: OffsetRow) -> OffsetFetchResponsePartitions {

@@ -13,7 +13,7 @@ use ottla_protocol::{
 use ottla_records::LeaderEpoch;
 use ottla_storage::Log;
 
-use super::{following::FollowedLogs, leader_epochs::end_of_epoch};
+use super::{following::FollowedLogs, leader_epochs::end_with_gap};
 use crate::{
     context::{Call, Context},
     permissions::CLUSTER,
@@ -83,7 +83,7 @@ fn look_up(
     };
     let end = log.and_then(|log| {
         let role = followed.role(context, log, asked.current_leader_epoch)?;
-        let end = end_of_epoch(log, role.epoch(), LeaderEpoch(asked.leader_epoch));
+        let end = end_with_gap(log, role.epoch(), LeaderEpoch(asked.leader_epoch));
         role.check(context, log).map(|()| end)
     });
     match end {

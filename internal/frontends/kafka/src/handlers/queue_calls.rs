@@ -1,7 +1,7 @@
-//! The calls of the command line about queues. They arrive in a tagged field of DescribeCluster, like
+//! The calls of the command line about queues and offsets. They arrive in a tagged field of DescribeCluster, like
 //! [an operator's calls](ottla_engine::operator), but their permissions depend on the topics that they find.
 
-use std::{fmt::Display, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 use ottla_engine::{
     delivery::{LetterChoice, ResendError, ScheduleCall, count_open_letters, letter_json},
@@ -13,7 +13,10 @@ use ottla_engine::{
 };
 use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_protocol::ErrorCode;
-use ottla_storage::StateStoreError;
+use ottla_storage::{
+    StateStoreError,
+    gaps::{gaps_of, records_in},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -51,6 +54,8 @@ pub(super) enum QueueCall {
     Schedule(ScheduleCall),
     /// A step of `ottla storage undelete`.
     Undelete(UndeleteCall),
+    /// Lists the gaps that restores have left in these topics.
+    OffsetGaps(BTreeSet<String>),
 }
 
 pub(super) enum CallError {
@@ -122,6 +127,7 @@ pub(super) async fn answer(context: &Context, call: QueueCall) -> Result<Value, 
             Ok(json!(Vec::from_iter(counts)))
         }
         QueueCall::Undelete(call) => complete(answer_undelete(context.clone(), call)).await,
+        QueueCall::OffsetGaps(topics) => Ok(offset_gaps(context, &topics)),
         QueueCall::PurgeQueue(group) => complete(purge(context.clone(), group, None)).await,
         QueueCall::PlanPurge(group) => {
             Ok(json!(queue_admin::plan_purge(context.broker(), &group, &checker(context)).await?))
@@ -146,6 +152,19 @@ pub(super) fn require(
     name: &str,
 ) -> Result<(), CallError> {
     context.check(operation, kind, name).map_err(|code| CallError::Denied(code, needs(operation, kind, name)))
+}
+
+/// The topic, the partition and the gaps, for each partition that the user may describe.
+fn offset_gaps(context: &Context, names: &BTreeSet<String>) -> Value {
+    let topics = context.broker().topics();
+    let visible =
+        names.iter().filter(|it| context.allows_silently(Operation::Describe, ResourceKind::Topic, it));
+    let mut answer = Vec::new();
+    for topic in visible.filter_map(|name| topics.named(name)) {
+        let partitions = topic.partitions.iter().map(|log| gaps_of(&**log)).enumerate();
+        answer.extend(partitions.map(|(partition, gaps)| json!([&*topic.name, partition, gaps.ranges()])));
+    }
+    answer.into()
 }
 
 async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
@@ -281,7 +300,7 @@ async fn handle_letters(context: Context, group: String, choice: LetterChoice) -
         let bounds = log.bounds();
         if bounds.high_watermark.0 >= 0 && broker.ownership().leads(log) {
             led.push(partition);
-            records += bounds.high_watermark.0 - bounds.log_start.0;
+            records += records_in(&**log, bounds.log_start..bounds.high_watermark);
         }
     }
     let outcome = resend.run(context.broker_handle.appender()).await;

@@ -3,7 +3,7 @@
 use ottla_engine::{coordinator::share::Counts, share_rows};
 use ottla_protocol::{ErrorCode, FAILURE_NOTES};
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{QueueChange, RouteSummary, ShareRow};
+use ottla_storage::{QueueChange, RouteSummary, ShareRow, gaps::Gaps};
 use ottla_testing_internal::{TestBroker, eventually};
 
 use crate::{
@@ -30,7 +30,7 @@ fn row(broker: &TestBroker) -> ShareRow {
 }
 
 fn counts(broker: &TestBroker) -> Counts {
-    share_rows::counts_of(&row(broker), Offset(0)).unwrap_or_default()
+    share_rows::counts_of(&row(broker), Offset(0), &Gaps::NONE).unwrap_or_default()
 }
 
 fn routes(broker: &TestBroker) -> Vec<RouteSummary> {

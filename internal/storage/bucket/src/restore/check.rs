@@ -4,13 +4,13 @@ use std::{collections::HashSet, fmt, fs, path::Path};
 
 use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
-use ottla_storage::TopicState;
+use ottla_storage::{TopicState, gaps::StoredGaps};
 use ottla_storage_files::data_dir::UNFINISHED_STATE;
 use ottla_storage_local::{
     StateDb,
     catalog::{Catalog, ObjectId},
 };
-use ottla_storage_state::AdoptingDb;
+use ottla_storage_state::{AdoptingDb, ReadOnlyStateDb};
 
 use super::{
     download::each_piece,
@@ -115,6 +115,7 @@ impl<'a> BucketCheck<'a> {
         )?;
         let mut topics = StateDb::read_topics(self.state_file)?;
         topics.retain(|topic| topic.state == TopicState::Live);
+        let gaps = StoredGaps::in_settings(&ReadOnlyStateDb::open(self.state_file)?.settings()?);
         let catalog = Catalog::of_idle(AdoptingDb::of_copy(self.state_file.into())?);
         catalog.rewind(base.catalog).map_err(RestoreError::Catalog)?;
         for file in catalog.files() {
@@ -127,8 +128,9 @@ impl<'a> BucketCheck<'a> {
                 Ok(())
             })?;
         }
-        let logs = topics.iter().flat_map(|topic| &topic.logs);
-        self.checked.offsets = logs.map(|log| ranges.offsets(*log)).fold(0, u64::saturating_add);
+        let logs = topics.iter().flat_map(|topic| topic.logs.iter().enumerate().map(|it| (topic.id, it)));
+        let offsets = logs.map(|(topic, (partition, log))| ranges.offsets(*log, &gaps.get(topic, partition)));
+        self.checked.offsets = offsets.fold(0, u64::saturating_add);
         self.checked.topics = topics.len();
         self.checked.moments += chain.cuts.len() as u64 + 1;
         self.checked.times = Some((self.checked.times.map_or(base.cut.time, |it| it.0), chain.last().time));

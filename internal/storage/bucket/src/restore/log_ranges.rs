@@ -9,6 +9,7 @@ use std::{
 };
 
 use ottla_records::{BatchHeader, LogId, Offset};
+use ottla_storage::gaps::Gaps;
 use ottla_storage_files::checkpoint::{Checkpoint, decode_frames};
 
 use crate::cuts::{FileKind, Item};
@@ -49,9 +50,9 @@ impl LogRanges {
         Ok(())
     }
 
-    /// The number of offsets in a log. Compaction and transactions leave some without a record.
-    pub(super) fn offsets(&self, log: LogId) -> u64 {
-        self.ranges.get(&log).map_or(0, |it| it.end.0.saturating_sub(it.start.0).max(0).cast_unsigned())
+    /// The number of offsets in a log, without its gaps. Compaction and transactions leave some without a record.
+    pub(super) fn offsets(&self, log: LogId, gaps: &Gaps) -> u64 {
+        self.ranges.get(&log).map_or(0, |it| gaps.records(it.start.0..it.end.0).cast_unsigned())
     }
 
     fn range(&mut self, log: LogId) -> &mut Range<Offset> {

@@ -9,7 +9,7 @@ use super::{
     error::JoinError,
     heartbeats::DEAD_AFTER,
     keys,
-    restore::{await_other_takeover, recall_loss, take_over},
+    restore::{await_other_takeover, make_groups_rejoin, may_be_unnoticed_backup, recall_loss, take_over},
     server::{Chosen, choose},
     token::check_no_bucket,
 };
@@ -76,6 +76,8 @@ async fn enter(
     if !was_running {
         clock::load(&member.time, &*incarnation.meta).await?;
     }
+    let must_rejoin =
+        !was_running && !is_outdated && may_be_unnoticed_backup(member, &*incarnation.meta).await?;
     let too_slow = |_| Lost(format!("it did not answer within {} s", JOIN_MAX.as_secs()).into());
     timeout(JOIN_MAX, take_node_id(member, &*incarnation.meta, condition, earlier))
         .await
@@ -88,7 +90,7 @@ async fn enter(
     if member.bucket.is_database() {
         staying_alive(&*incarnation.meta, check_no_bucket(&*incarnation.meta)).await??;
     }
-    if is_outdated && let Err(error) = take_over(member, &*incarnation.meta, was_running).await {
+    if is_outdated && let Err(error) = take_over(member, &incarnation, was_running).await {
         if may_repeat || !must_stop {
             return Err(Lost(error.to_string().into()).into());
         }
@@ -99,6 +101,13 @@ async fn enter(
         return Err(JoinError::Rollback);
     }
     let last_steps = async {
+        if must_rejoin {
+            make_groups_rejoin(member, &*incarnation.meta).await?;
+        }
+        let code = &member.options.takeover_code;
+        if is_outdated && mark.as_ref().is_some_and(|mark| *code != Some(mark.takeover_code())) {
+            incarnation.meta.begin_hold().await?;
+        }
         if member.bucket.is_database() && !is_outdated {
             incarnation.meta.note_location().await?;
         }

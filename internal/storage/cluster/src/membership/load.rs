@@ -33,13 +33,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const WITHHELD: &str = "damage";
 
 /// The logs and objects of some shards.
-struct FoundShards {
-    logs: SortedMap<LogId, FoundLog>,
+pub(super) struct FoundShards {
+    pub(super) logs: SortedMap<LogId, FoundLog>,
     /// The rows without their directories.
     objects: Vec<ObjectRow>,
     /// The shards for which the bucket has answered, and its error for the others.
     loaded: ShardSet,
-    failure: Option<FetchError>,
+    pub(super) failure: Option<FetchError>,
 }
 
 /// Loads shards and begins to serve them. Returns those that could not be read.
@@ -99,7 +99,11 @@ fn report_withheld(member: &Member) {
     }
 }
 
-async fn read(member: &Member, incarnation: &Incarnation, shards: ShardSet) -> Result<FoundShards, Lost> {
+pub(super) async fn read(
+    member: &Member,
+    incarnation: &Incarnation,
+    shards: ShardSet,
+) -> Result<FoundShards, Lost> {
     let (mut logs, mut after) = (SortedMap::new(), LogId(0));
     while let rows @ [.., last] = &incarnation.meta.logs(shards, after).await?[..] {
         after = last.id;

@@ -6,7 +6,10 @@
 //! | `token` | the identity of the bucket |
 //! | `server` | which server of the database to join |
 //! | `owner` | which copy of the database may use the bucket unasked |
+//! | `standby` | whether a failover can lose records |
+//! | `last_commit` | the file that exposes a snapshot of a database without a bucket |
 //! | `restore` | taking over after a restore |
+//! | `gaps` | the offsets that the logs skip after a restore |
 //! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
 //! | `lease` | until when no other broker fences this one |
 //! | `busy` | heartbeats while the storage's thread is busy |
@@ -24,10 +27,12 @@ mod busy;
 mod clock;
 mod database;
 mod error;
+mod gaps;
 mod health;
 mod heartbeats;
 mod join;
 mod keys;
+mod last_commit;
 mod lease;
 mod load;
 mod owner;
@@ -35,6 +40,7 @@ mod restore;
 mod server;
 mod shards;
 mod space;
+mod standby;
 mod together;
 mod token;
 
@@ -59,6 +65,7 @@ pub(crate) use self::{
     heartbeats::fence_itself,
     lease::Lease,
     owner::needs_takeover,
+    standby::check_standby,
     token::{TOKEN_KEY, check_bucket},
 };
 use crate::{
@@ -161,6 +168,7 @@ pub(crate) async fn live(
             let _ =
                 timeout(FAREWELL_MAX / 2, mark::leave(&member.bucket, &*member.database, &incarnation)).await;
         }
+        let _ = timeout(FAREWELL_MAX / 2, last_commit::leave(member, &incarnation)).await;
         let _ = timeout(FAREWELL_MAX, heartbeats::fence_itself(&incarnation)).await;
         end(member);
     }
@@ -187,6 +195,7 @@ async fn run(
         lost = incarnation.meta.watch_server() => lost,
         lost = Box::pin(mark::keep(bucket, &*member.database, &incarnation)) => lost,
         lost = Box::pin(owner::keep(member, &incarnation)) => lost,
+        lost = Box::pin(last_commit::keep(member, &incarnation)) => lost,
         lost = Box::pin(write::commit_objects(state, &writer.cache, &**time, &incarnation)) => lost,
         lost = Box::pin(write::upload_objects(writer, &incarnation)) => lost,
         lost = Box::pin(write::measure_upload_limit(bucket, &incarnation)) => lost,

@@ -9,17 +9,19 @@ use futures_util::future::try_join_all;
 use ottla_health::cluster::RESTORED;
 use ottla_records::{LeaderEpoch, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    GroupStore, SHARDS, SchemaChange, SchemaKey, SchemaStore, StateStoreError, TransactionChange,
-    TransactionRow, changes_after_restore,
+    GroupListing, GroupStore, SHARDS, SchemaChange, SchemaKey, SchemaStore, Shard, StateStoreError,
+    TransactionChange, TransactionRow, changes_after_restore,
     clock_numbers::lowest_producer_id,
     conditions::{AFTER_LOSS, Case},
 };
 use tokio::time::{Instant, sleep};
 
+use super::{gaps::leave_gaps, last_commit};
 use crate::{
+    incarnation::Incarnation,
     mark::WATCH_INTERVAL,
     membership::Member,
-    meta::{Condition, Lost, Meta, ShardSet},
+    meta::{BrokerRow, Condition, Fact, Lost, Meta, ShardSet},
 };
 
 const PAGE: usize = 500;
@@ -52,10 +54,14 @@ pub(super) async fn note_lost_records(meta: &dyn Meta) {
     let _ = meta.note_loss(LOST_RECORDS).await;
 }
 
-/// Whether a new process must take a database without a bucket for a backup: its tables have moved since brokers were running
-/// on them. If one of those brokers still runs, it knows better, and notes the new location.
+/// Whether a new process must take a database without a bucket for a backup: it lacks this machine's last commit, or its
+/// tables have moved since brokers were running on them. If a broker still runs, it knows better, and notes the new location.
 pub(super) async fn may_be_backup(member: &Member, meta: &dyn Meta) -> Result<bool, Lost> {
     let (brokers, has_moved) = (meta.roster().await?.brokers, meta.has_moved().await?);
+    let is_serving = |row: &BrokerRow| row.is_connected && row.condition != Condition::TakingOver;
+    if !brokers.iter().any(is_serving) && last_commit::is_lost(member, meta).await? {
+        return Ok(true);
+    }
     if brokers.iter().all(|row| !row.is_connected) && has_moved == brokers.is_empty() {
         let event = if has_moved {
             "has moved since the brokers stopped"
@@ -64,7 +70,7 @@ pub(super) async fn may_be_backup(member: &Member, meta: &dyn Meta) -> Result<bo
         };
         // No condition: a planned move or a crash looks the same, and loses nothing.
         tracing::warn!(
-            "the database {event}. If you have restored an older state, restart all producers that use transactions or schemas, \
+            "the database {event}. If you have restored an older state, restart all producers that use transactions, \
              because the cluster cannot tell what is lost"
         );
     }
@@ -80,6 +86,28 @@ pub(super) async fn may_be_backup(member: &Member, meta: &dyn Meta) -> Result<bo
         }
     }
     Ok(true)
+}
+
+/// Whether all brokers of a cluster without a bucket were down, so that none could notice a restore. The first start after an
+/// import does not count: no broker has noted a location yet.
+pub(super) async fn may_be_unnoticed_backup(member: &Member, meta: &dyn Meta) -> Result<bool, Lost> {
+    // A broker notes the location after it has joined, so the roster comes second.
+    Ok(member.bucket.is_database()
+        && meta.fact(Fact::Location).await?.is_some()
+        && meta.roster().await?.brokers.iter().all(|row| !row.is_connected))
+}
+
+/// Makes consumers fetch their offsets again, which costs each group a rebalance. Transactions go on.
+pub(super) async fn make_groups_rejoin(member: &Member, meta: &dyn Meta) -> Result<(), Lost> {
+    for row in meta.roster().await?.brokers.iter().filter(|row| !row.is_connected) {
+        meta.fence(row.incarnation, row.heartbeat).await?;
+    }
+    // Another broker may have started meanwhile, and must not serve a group whose rows change.
+    let shards = ShardSet::from_iter(meta.claim(ShardSet::ALL, LeaderEpoch(0)).await?.iter().map(|it| it.0));
+    let is_affected = |group: &GroupListing| group.has_members && shards.contains(Shard::of_name(&group.id));
+    let ended = end_memberships(&*member.stores, meta, member.time.now_for_numbers(), is_affected).await;
+    ended.map_err(|error| Lost(error.to_string().into()))?;
+    meta.release(shards).await
 }
 
 /// Waits while another broker takes over, because a second takeover would interrupt it. With many transactional ids, none would
@@ -105,11 +133,12 @@ pub(super) async fn await_other_takeover(meta: &dyn Meta) -> Result<bool, Lost> 
 /// Fences all brokers, group members and transactional producers. A transaction that is open here has lost records, or has ended since.
 pub(super) async fn take_over(
     member: &Member,
-    meta: &dyn Meta,
+    incarnation: &Incarnation,
     was_running: bool,
 ) -> Result<(), StateStoreError> {
+    let meta = &*incarnation.meta;
     if member.bucket.is_database() {
-        let taken = take_over_without_mark(member, meta, was_running).await;
+        let taken = take_over_without_mark(member, incarnation, was_running).await;
         if taken.is_err() {
             meta.close();
             sleep(random_pause(member)).await;
@@ -117,9 +146,10 @@ pub(super) async fn take_over(
         return taken;
     }
     let detail = "the database is older than the bucket, and now owns it. If you are only testing a backup, stop its brokers: \
-                  they keep the original's brokers out, and after cluster.deletion.delay.ms they delete the original's records";
+                  they keep the original's brokers out, and later they delete the original's records";
     report_loss(member, meta, detail).await?;
     meta.forget_other_incarnations().await?;
+    leave_gaps(member, incarnation).await?;
     fence_clients(member, meta).await
 }
 
@@ -138,30 +168,33 @@ fn random_pause(member: &Member) -> Duration {
 /// No mark keeps the other brokers out, so this one holds all shards meanwhile.
 async fn take_over_without_mark(
     member: &Member,
-    meta: &dyn Meta,
+    incarnation: &Incarnation,
     was_running: bool,
 ) -> Result<(), StateStoreError> {
+    let meta = &*incarnation.meta;
     let cause = if was_running {
         "has lost commits of this broker: it was restored, or has failed over to a standby that was behind"
     } else {
         "may have lost commits: it was restored, or has failed over while all brokers were down"
     };
     report_loss(member, meta, &format!("the database {cause}")).await?;
-    // The lost offsets are used again. Consumers can tell only by the epoch, so it must rise even if a clock is behind.
+    // Clients ignore a leader whose epoch is lower than one that they know. So it must rise even if a clock is behind.
     let highest = member.status.view.borrow().leaders.iter().map(|it| it.epoch.0).max().unwrap_or(0);
     meta.forget_other_incarnations().await?;
     if meta.claim(ShardSet::ALL, LeaderEpoch(highest.saturating_add(1))).await?.len() < SHARDS {
         return Err(StateStoreError::Refused("another broker has joined during the takeover".into()));
     }
+    leave_gaps(member, incarnation).await?;
     fence_clients(member, meta).await?;
     meta.note_location().await?;
+    last_commit::outdate_all(member, meta).await?;
     Ok(meta.release(ShardSet::ALL).await?)
 }
 
 async fn fence_clients(member: &Member, meta: &dyn Meta) -> Result<(), StateStoreError> {
     let (stores, now) = (&member.stores, member.time.now_for_numbers());
     skip_schema_ids(&**stores, now).await?;
-    end_memberships(&**stores, meta, now).await?;
+    end_memberships(&**stores, meta, now, |group| group.kind.is_some()).await?;
     let mut first = String::new();
     while let rows @ [.., last] = &stores.load_transactions(&first, PAGE).await?[..] {
         meta.keep_alive().await?;
@@ -183,18 +216,19 @@ async fn fence_clients(member: &Member, meta: &dyn Meta) -> Result<(), StateStor
     Ok(())
 }
 
-/// Makes the [changes of a restore](changes_after_restore) to all groups.
+/// Makes the [changes of a restore](changes_after_restore) to groups.
 async fn end_memberships(
     store: &dyn GroupStore,
     meta: &dyn Meta,
     now: TimestampMs,
+    is_affected: impl Fn(&GroupListing) -> bool,
 ) -> Result<(), StateStoreError> {
     let mut after = None;
     while let page @ [.., last] = &store.list_groups(after.as_deref(), GROUPS_AT_ONCE).await?[..] {
         meta.keep_alive().await?;
         after = Some(last.id.clone());
-        let with_rows = page.iter().filter(|it| it.kind.is_some());
-        let groups = try_join_all(with_rows.map(|it| store.load_group(&it.id))).await?;
+        let affected = page.iter().filter(|it| is_affected(it));
+        let groups = try_join_all(affected.map(|it| store.load_group(&it.id))).await?;
         let changes =
             Vec::from_iter(groups.into_iter().flatten().flat_map(|it| changes_after_restore(it, now)));
         if !changes.is_empty() {

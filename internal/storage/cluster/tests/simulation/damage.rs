@@ -292,7 +292,7 @@ async fn a_repair_skips_the_offsets_that_an_unknown_object_may_have() {
     assert!(matches!(losses[..], [Loss::End { from: Offset(1), .. }]), "{losses:?}");
     let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
     broker.write(log, batch(2, 10)).await.unwrap();
-    assert_eq!(batches(&broker, log).await, [(0, Some(0)), (1 + (1 << 30), Some(2))]);
+    assert_eq!(batches(&broker, log).await, [(0, Some(0)), (1_000_000_001, Some(2))]);
 }
 
 /// A bucket that answers the downloads below a prefix with an error.

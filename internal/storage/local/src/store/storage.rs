@@ -343,6 +343,10 @@ impl Storage for LocalStorage {
         self.backup.as_ref().map(|backup| backup.status())
     }
 
+    fn lacks_lease(&self) -> bool {
+        self.logs.inbox.deadline.lacks_lease()
+    }
+
     fn set_backup_history(&self, history: Duration) {
         if let Some(backup) = &self.backup {
             backup.set_history(history);
@@ -381,6 +385,7 @@ impl Storage for LocalStorage {
     fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket {
         // On a full disk, retention needs the rest of the WAL. Producers that keep aborting must not use it up.
         if self.space.is_full()
+            && marker.header.producer_id.0 >= 0
             && log.open_transactions().iter().all(|open| open.producer.id != marker.header.producer_id)
         {
             return Ticket::nothing_appended();

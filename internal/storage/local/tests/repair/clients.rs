@@ -3,12 +3,9 @@
 use std::{fs, time::Duration};
 
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
-use ottla_storage::{OffsetKey, OffsetRow, Storage};
+use ottla_storage::{OffsetKey, OffsetRow, Storage, gaps::SKIPPED_OFFSETS};
 use ottla_storage_local::Options;
-use ottla_storage_tools::{
-    inspect,
-    repair::{Repair, SKIPPED_OFFSETS},
-};
+use ottla_storage_tools::{inspect, repair::Repair};
 use ottla_testing_internal::scratch_dir;
 
 use super::{

@@ -5,10 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage::{Random, SeededRandom, Storage};
+use ottla_storage::{Random, SeededRandom, Storage, gaps::SKIPPED_OFFSETS};
 use ottla_storage_tools::{
     inspect::{self, Impact, Problem},
-    repair::{Repair, SKIPPED_OFFSETS},
+    repair::Repair,
 };
 use ottla_sweep::amount;
 

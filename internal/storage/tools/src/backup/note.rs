@@ -1,10 +1,12 @@
 //! The note in the state database that tells the next broker how old its data is.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use ottla_health::consumers::time_span;
 use ottla_records::TimestampMs;
-use ottla_storage::{Disk, NOTE_SETTING, StoredSettings, note_owner, settings_from_text, settings_to_text};
+use ottla_storage::{
+    Disk, NOTE_SETTING, SettingsOwner, StoredSettings, note_owner, settings_from_text, settings_to_text,
+};
 use ottla_storage_files::data_dir::last_change;
 use ottla_storage_local::{STATE_FILE, StateError};
 use ottla_storage_state::ReadOnlyStateDb;
@@ -32,8 +34,11 @@ pub struct RestoreNote {
 impl RestoreNote {
     /// The note of a data directory.
     pub fn read(dir: &Path) -> Result<Option<Self>, StateError> {
-        let settings = ReadOnlyStateDb::open(&dir.join(STATE_FILE))?.settings()?;
-        Ok(settings.get(&note_owner(RESTORE_NOTE)).and_then(|it| Some(Self::parse(it.get(NOTE_SETTING)?))))
+        Ok(Self::in_settings(&ReadOnlyStateDb::open(&dir.join(STATE_FILE))?.settings()?))
+    }
+
+    pub fn in_settings(all: &BTreeMap<SettingsOwner, StoredSettings>) -> Option<Self> {
+        Some(Self::parse(all.get(&note_owner(RESTORE_NOTE))?.get(NOTE_SETTING)?))
     }
 
     /// The note for the data of a directory that no broker uses: a backup, a snapshot, or that of a stopped broker.

@@ -8,6 +8,7 @@ use std::{ops::Range, slice};
 
 use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
+use ottla_storage::gaps::{EMPTY_OFFSETS_MAX, SKIPPED_OFFSETS};
 use ottla_storage_files::{
     checkpoint::LogCheckpoint,
     segment::{ActiveSegment, Cleaned},
@@ -23,13 +24,8 @@ use super::{
     wal_batches::{WalBatch, WalBatches},
 };
 
-/// The most offsets in one empty batch.
-pub(super) const EMPTY_MAX: i64 = i32::MAX as i64;
 /// The most empty batches in a row. Only a damaged offset can need more.
 const EMPTY_BATCHES: i64 = 1000;
-
-/// A log that may lack its end skips this many offsets. The ring of the WAL has about as many bytes, and one empty batch covers them.
-pub const SKIPPED_OFFSETS: i64 = 1_000_000_000;
 
 /// The parts of a log that the repair has found.
 pub(super) struct FoundLog {
@@ -288,7 +284,8 @@ impl LogPlan {
     pub(super) fn continue_after(&mut self, committed: &[Offset], end: LogEnd) -> Result<(), RepairError> {
         // A client can commit any offset, so this limits the effect of a wrong one.
         let batches = if end == LogEnd::Unknown { EMPTY_BATCHES - 1 } else { 1 };
-        let is_possible = |it: &&Offset| (1..=batches * EMPTY_MAX).contains(&it.0.saturating_sub(self.end.0));
+        let is_possible =
+            |it: &&Offset| (1..=batches * EMPTY_OFFSETS_MAX).contains(&it.0.saturating_sub(self.end.0));
         let passed = committed.iter().filter(is_possible).max().copied();
         self.end = passed.unwrap_or(self.end);
         self.may_lack_end = match end {
@@ -414,7 +411,9 @@ impl LogPlan {
             }
             add(from, next);
         }
-        if let Some(far) = lost.iter().find(|range| range.next.0 - range.from.0 > EMPTY_MAX * EMPTY_BATCHES) {
+        if let Some(far) =
+            lost.iter().find(|range| range.next.0 - range.from.0 > EMPTY_OFFSETS_MAX * EMPTY_BATCHES)
+        {
             let (name, from, to) = (self.name.clone(), far.from, Offset(far.next.0 - 1));
             return Err(RepairError::TooFar { name, from, to });
         }

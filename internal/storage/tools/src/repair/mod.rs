@@ -58,8 +58,8 @@ use ottla_storage_state::{
     AdoptingDb, GroupPart, ReadOnlyStateDb, Salvage, TOPIC_LIST, TransactionPart, check_database,
 };
 
+pub use self::error::RepairError;
 pub(crate) use self::transactions::aborted_row;
-pub use self::{error::RepairError, log::SKIPPED_OFFSETS};
 use self::{
     error::failed,
     log::{FoundLog, LogEnd, LogPlan},

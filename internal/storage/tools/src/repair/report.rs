@@ -5,9 +5,11 @@ use std::{fmt, path::Path};
 use ottla_records::Outcome;
 use ottla_storage_files::segment::{Part, file_name};
 
+use ottla_storage::gaps::SKIPPED_OFFSETS;
+
 use super::{
     StorePlan,
-    log::{LogPlan, LostRange, SKIPPED_OFFSETS},
+    log::{LogPlan, LostRange},
     transaction_plan::{Guess, UnknownOutcome},
 };
 

@@ -9,19 +9,20 @@ use ottla_client::{
     Admin, Error,
     admin::{GroupDescription, GroupListing, GroupOffsets, ShareOffset},
 };
-use ottla_health::lag::records_behind;
+use ottla_health::{gaps::Gaps, lag::records_behind};
 use ottla_lean::{SortedMap, SortedSet};
 
 use super::portions;
 use crate::{failure::Result, lookup::Partition, position};
 
 /// Where a group stands in one partition.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Progress {
     /// The committed offset or the position, or the start offset of a share group. `None` if the group has none here.
     pub committed: Option<i64>,
     /// The first offset and the end of the log, if known.
     pub bounds: Option<(i64, i64)>,
+    pub gaps: Gaps,
     /// The lag, if it is not the distance to the end. That of a share group leaves out the finished records after the start offset.
     pub backlog: Option<i64>,
 }
@@ -47,7 +48,7 @@ struct Reading {
 impl Progress {
     /// The backlog, or else the records after the committed offset.
     pub fn lag(&self) -> Option<i64> {
-        let behind = |(committed, (start, end))| records_behind(committed, start..end);
+        let behind = |(committed, (start, end))| records_behind(committed, start..end, &self.gaps);
         self.backlog.or_else(|| self.committed.zip(self.bounds).map(behind))
     }
 }
@@ -61,7 +62,7 @@ pub fn total(progress: &GroupProgress) -> Option<i64> {
 /// The records in the partitions without a commit. `None` if the bounds of one are unknown.
 pub fn uncommitted(progress: &GroupProgress) -> Option<i64> {
     progress.values().filter(|it| it.committed.is_none()).try_fold(0, |sum: i64, it| {
-        it.bounds.map(|(start, end)| sum.saturating_add(end.saturating_sub(start).max(0)))
+        it.bounds.map(|(start, end)| sum.saturating_add(it.gaps.records(start..end)))
     })
 }
 
@@ -76,7 +77,7 @@ pub async fn offsets(admin: &Admin, groups: &[(&str, bool)]) -> Result<Vec<Resul
     let of_commit =
         |(partition, offset)| (partition, Progress { committed: Some(offset), ..Progress::default() });
     let of_start = |(partition, it): (_, ShareOffset)| {
-        (partition, Progress { committed: it.start, bounds: None, backlog: it.start.and(it.lag) })
+        (partition, Progress { committed: it.start, backlog: it.start.and(it.lag), ..Progress::default() })
     };
     let mut committed = committed?.into_iter().map(|(_, it)| Ok(it?.into_iter().map(of_commit).collect()));
     let mut starts = starts?.into_iter().map(|(_, it)| Ok(it?.into_iter().map(of_start).collect()));
@@ -165,8 +166,11 @@ async fn complete(
     }
     let partitions: Vec<_> = all.iter().flatten().flat_map(SortedMap::keys).cloned().collect();
     let bounds = position::bounds(admin, &partitions).await?;
-    for ((_, progress), bounds) in all.iter_mut().flatten().flatten().zip(bounds) {
+    let gaps =
+        position::gaps(admin, &partitions, bounds.iter().map(|it| it.map_or(0, |(_, end)| end))).await?;
+    for (((_, progress), bounds), gaps) in all.iter_mut().flatten().flatten().zip(bounds).zip(gaps) {
         progress.bounds = bounds;
+        progress.gaps = gaps;
     }
     Ok(all)
 }

@@ -4,6 +4,7 @@ use std::{ops::Range, path::PathBuf};
 
 use ottla_client::{Admin, admin::GroupOffsets};
 use ottla_health::{
+    gaps::Gaps,
     lag::records_behind,
     reset::{Change, Move, Standing, scope},
 };
@@ -17,7 +18,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup::{self, Partition},
-    position::Position,
+    position::{self, Position},
     table::{Table, row},
     terminal::{self, Consent},
 };
@@ -60,7 +61,7 @@ struct Target {
 struct Planned {
     partition: Partition,
     change: Change,
-    end: i64,
+    new_lag: i64,
 }
 
 /// Runs the command.
@@ -128,7 +129,8 @@ async fn plan(admin: &Admin, flags: &Flags, is_share: bool) -> Result<Vec<Planne
     let logs = logs(admin, &partitions).await?;
     let mut plan = Vec::new();
     for ((partition, wanted), log) in partitions.into_iter().zip(moves).zip(logs) {
-        let end = log.end;
+        let standing = standing(progress.get(&partition), log);
+        let end = standing.log.end;
         if let Move::To(offset) = wanted
             && offset > end.max(LOOKS_LIKE_A_TIME)
             && flags.target.to.is_some()
@@ -136,8 +138,9 @@ async fn plan(admin: &Admin, flags: &Flags, is_share: bool) -> Result<Vec<Planne
             return Err(Failure::usage(format!("there is no offset {offset}"))
                 .hint(format!("For a time, write @{offset}.")));
         }
-        let change = standing(progress.get(&partition), log).plan(wanted);
-        plan.extend(change.map(|change| Planned { partition, change, end }));
+        if let Some(change) = standing.plan(wanted) {
+            plan.push(Planned { partition, change, new_lag: standing.gaps.records(change.new..end) });
+        }
     }
     if plan.is_empty() {
         return Err(
@@ -148,8 +151,8 @@ async fn plan(admin: &Admin, flags: &Flags, is_share: bool) -> Result<Vec<Planne
 }
 
 fn show(plan: &[Planned], context: &Context) -> Result {
-    let rows = plan.iter().map(|Planned { partition, change, end }| {
-        row![&*partition.0, partition.1, change.new, change.old, end - change.new]
+    let rows = plan.iter().map(|Planned { partition, change, new_lag }| {
+        row![&*partition.0, partition.1, change.new, change.old, *new_lag]
     });
     context.print(&Table::of(&["topic", "partition", "new", "old", "new_lag"], rows))?;
     if let outside @ 1.. = plan.iter().filter(|it| it.change.is_clamped).count() {
@@ -178,18 +181,19 @@ async fn topic_ids(admin: &Admin, plan: &[Planned]) -> Result<Vec<Option<[u8; 16
     Ok(lookup::topics(admin, &names).await?.iter().map(|it| it.id).collect())
 }
 
-async fn logs(admin: &Admin, partitions: &[Partition]) -> Result<Vec<Range<i64>>> {
+async fn logs(admin: &Admin, partitions: &[Partition]) -> Result<Vec<(Range<i64>, Gaps)>> {
     let starts = Position::Beginning.offsets(admin, partitions).await?;
     let ends = Position::End.offsets(admin, partitions).await?;
-    Ok(starts.into_iter().zip(ends).map(|(start, end)| start..end).collect())
+    let gaps = position::gaps(admin, partitions, ends.iter().copied()).await?;
+    Ok(starts.into_iter().zip(ends).map(|(start, end)| start..end).zip(gaps).collect())
 }
 
-fn standing(progress: Option<&Progress>, log: Range<i64>) -> Standing {
-    let Progress { committed, backlog, .. } = progress.copied().unwrap_or_default();
+fn standing(progress: Option<&Progress>, (log, gaps): (Range<i64>, Gaps)) -> Standing {
+    let Progress { committed, backlog, .. } = progress.cloned().unwrap_or_default();
     let finished = committed
         .zip(backlog)
-        .map(|(start, backlog)| records_behind(start, log.clone()).saturating_sub(backlog));
-    Standing { log, offset: committed, finished }
+        .map(|(start, backlog)| records_behind(start, log.clone(), &gaps).saturating_sub(backlog));
+    Standing { log, gaps, offset: committed, finished }
 }
 
 /// The moves that the flags ask for.

@@ -71,7 +71,7 @@ async fn print_offsets(
     let epochs =
         SortedMap::from_iter(if is_verbose { admin.committed_leader_epochs(id).await? } else { Vec::new() });
     let row = |partition: &Partition, member: Option<&MemberDescription>| {
-        let progress = progress.get(partition).copied().unwrap_or_default();
+        let progress = progress.get(partition).cloned().unwrap_or_default();
         cells![
             id,
             partition.0,

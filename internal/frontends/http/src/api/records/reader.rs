@@ -13,7 +13,7 @@ use ottla_engine::{
     read::{Covered, Isolation, VisibleRead, is_aborted, read_visible},
 };
 use ottla_records::{BatchHeader, Offset, Record, RecordBatch};
-use ottla_storage::{ReadError, ReadRequest};
+use ottla_storage::{ReadError, ReadRequest, gaps::records_in};
 use tokio::runtime::Handle;
 
 use crate::{
@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
         let bounds = log.bounds();
         let record_bytes = match log.size() {
             0 => self.record_bytes,
-            size => size / (bounds.high_watermark.0 - bounds.log_start.0).max(1) as u64 + 1,
+            size => size / records_in(&**log, bounds.log_start..bounds.high_watermark).max(1) as u64 + 1,
         };
         (record_bytes + record_bytes / 8)
             .saturating_mul((wanted.end - wanted.start) as u64)

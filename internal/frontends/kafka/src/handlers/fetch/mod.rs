@@ -14,6 +14,7 @@ use ottla_protocol::{
 use tokio::time::Instant;
 
 mod convert;
+mod gaps;
 mod memory;
 mod positions;
 mod read;

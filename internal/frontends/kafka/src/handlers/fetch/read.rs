@@ -8,7 +8,7 @@ use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_storage::{Log, PartialRead, Read, ReadError, ReadRequest};
 use tokio::time::Instant;
 
-use super::{convert::Readable, memory, response::PartitionResult, slots::Slot};
+use super::{convert::Readable, gaps, memory, response::PartitionResult, slots::Slot};
 use crate::{
     context::{Call, Context},
     handlers::{
@@ -109,18 +109,29 @@ impl<'a> Reader<'a> {
         if space.bytes == 0 && space.filled >= memory::FILLED_PARTITIONS_MIN && has_records(log, slot) {
             return PartitionResult { more: true, ..empty() };
         }
-        let request = ReadRequest { at_least_one: space.at_least_one, ..request_of(slot, space.bytes) };
-        let read = match listed {
+        let mut request = ReadRequest { at_least_one: space.at_least_one, ..request_of(slot, space.bytes) };
+        let mut read = match listed {
             Some(Ok(aborted)) => read_committed(log, request, aborted).await,
             Some(Err(error)) => Err(error),
             None => read_stored(log, request, self.isolation).await,
         };
+        while read
+            .as_ref()
+            .is_ok_and(|(read, aborted)| gaps::has_reached_gap(request, read, aborted.as_ref()))
+        {
+            let offsets = gaps::readable(&**log, request.end, true);
+            if offsets.start == request.end {
+                break;
+            }
+            request = ReadRequest { offset: offsets.start, end: offsets.end, ..request };
+            read = Box::pin(read_stored(log, request, self.isolation)).await;
+        }
         let (read, aborted) = match read {
             Ok(read) => read,
             Err(error) => return PartitionResult::of_read_error(self.context, log, &error),
         };
         let mut result = PartitionResult { aborted, ..PartitionResult::default() };
-        let mut next = self.add(&mut result, log, read, request.max_bytes);
+        let mut next = self.add(&mut result, log, read, request);
         while let Some(request) = next
             && began.elapsed() < CONTINUING_TIME_MAX
             && !self.context.memory.are_responses_short()
@@ -130,18 +141,18 @@ impl<'a> Reader<'a> {
                 None => log.read_now_or_later(request).await,
             };
             // The client's next fetch meets any error again.
-            next = read.ok().and_then(|read| self.add(&mut result, log, read, request.max_bytes));
+            next = read.ok().and_then(|read| self.add(&mut result, log, read, request));
         }
         result
     }
 
-    /// Adds a read of up to `max_bytes` to a result. Returns the request for the rest, if the storage has ended the read early.
+    /// Adds a read to a result. Returns the request for the rest, if the storage has ended the read early.
     fn add(
         &self,
         result: &mut PartitionResult,
         log: &Arc<dyn Log>,
         read: Read,
-        max_bytes: usize,
+        ReadRequest { max_bytes, end, .. }: ReadRequest,
     ) -> Option<ReadRequest> {
         let (bytes, next) = (read.bytes(), read.continues_at());
         let readable_bytes = self.readable.readable_bytes(&read.pieces).min(bytes);
@@ -154,7 +165,7 @@ impl<'a> Reader<'a> {
         result.bytes += readable_bytes;
         result.more |= readable_bytes < bytes;
         let next = next.filter(|_| readable_bytes == bytes && (1..max_bytes).contains(&bytes))?;
-        Some(ReadRequest { at_least_one: false, ..ReadRequest::new(next, max_bytes - bytes) })
+        Some(ReadRequest { at_least_one: false, end, ..ReadRequest::new(next, max_bytes - bytes) })
     }
 
     /// Replaces the result if this broker has lost its role, or if a follower should send the client back to the leader.
@@ -201,7 +212,7 @@ impl Announcer<'_> {
             let log = slot.stale_log().filter(|log| has_records(log, slot))?;
             let aborted = list_aborted(log, ReadRequest { at_least_one: true, ..request }).await;
             if let (1.., Ok(aborted)) = (at, &aborted) {
-                log.prepare_read(ReadRequest { end: aborted.end, ..request });
+                log.prepare_read(ReadRequest { end: aborted.end.min(request.end), ..request });
             }
             Some(aborted)
         };
@@ -210,7 +221,11 @@ impl Announcer<'_> {
 }
 
 fn request_of(slot: &Slot<'_>, space: usize) -> ReadRequest {
-    ReadRequest { at_least_one: false, ..ReadRequest::new(slot.offset, slot.max_bytes().min(space)) }
+    ReadRequest {
+        at_least_one: false,
+        end: slot.end,
+        ..ReadRequest::new(slot.offset, slot.max_bytes().min(space))
+    }
 }
 
 /// Whether the log has records at the requested offset, at either isolation level.

@@ -8,7 +8,7 @@ use ottla_protocol::{ApiKey, ErrorCode, messages::fetch::FetchRequest};
 use ottla_records::Offset;
 use ottla_storage::Log;
 
-use super::response::PartitionResult;
+use super::{gaps, response::PartitionResult};
 use crate::{
     context::{Call, Context, permitted_topic},
     fetch_session::Wanted,
@@ -19,8 +19,10 @@ use crate::{
 /// A requested partition, and the result of reading it.
 pub(super) struct Slot<'a> {
     pub(super) wanted: &'a Wanted,
-    /// Where to read. It leaves the requested offset only if an old client gets nothing of the batches there.
+    /// Where to read. It leaves the requested offset in a gap, and if an old client gets nothing of the batches there.
     pub(super) offset: Offset,
+    /// Where to stop, if the client must not get the batches of a gap.
+    pub(super) end: Offset,
     pub(super) log: Result<Arc<dyn Log>, ErrorCode>,
     /// This broker's role when the request arrived. `None` if it does not read the log.
     pub(super) role: Option<Role>,
@@ -45,7 +47,13 @@ pub(super) async fn resolve<'a>(
         let logs = slots.iter().filter_map(|slot| Some((slot.log.as_ref().ok()?, Some(slot.offset))));
         followed = Box::pin(FollowedLogs::of(context, logs)).await;
     }
-    slots.iter_mut().for_each(|slot| slot.assign_role(context, &followed));
+    for slot in &mut slots {
+        slot.assign_role(context, &followed);
+        if let Ok(log) = &slot.log {
+            let offsets = gaps::readable(&**log, slot.offset, gaps::may_show_markers(call, request));
+            (slot.offset, slot.end) = (offsets.start, offsets.end);
+        }
+    }
     // KafkaJS would wait minutes for a follower that has left, even in a new leader epoch.
     if !is_near && !rack.is_empty() && !context.may_be_kafkajs(ApiKey::FETCH, call.version) {
         Box::pin(refer_to_rack(context, rack, &mut slots)).await;
@@ -109,6 +117,7 @@ fn find_logs<'a>(context: &Context, request: &FetchRequest, partitions: &'a [Wan
             Slot {
                 wanted,
                 offset: Offset(wanted.from.fetch_offset),
+                end: Offset(i64::MAX),
                 role: None,
                 result: PartitionResult::failed(log.as_ref().err().copied().unwrap_or_default(), None),
                 log,

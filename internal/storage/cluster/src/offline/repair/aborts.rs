@@ -11,9 +11,9 @@ use std::{mem, ops::Range};
 
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerId, ProducerInstance};
-use ottla_storage::{Aborted, OpenTransaction};
+use ottla_storage::{Aborted, OpenTransaction, gaps::SKIPPED_OFFSETS};
 
-use super::{RepairError, loss::SKIPPED_OFFSETS, remains::Remains, salvage::Piece};
+use super::{RepairError, remains::Remains, salvage::Piece};
 use crate::{
     format::{LogState, Note},
     meta::{SegmentQuery, SegmentRow},

@@ -4,6 +4,7 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use ottla_lean::SortedSet;
 use ottla_records::Offset;
+use ottla_storage::gaps::SKIPPED_OFFSETS;
 
 use super::{
     RepairError,
@@ -11,9 +12,6 @@ use super::{
     salvage::{self, Piece},
 };
 use crate::offline::check::{Checker, DamagedLog, Fault};
-
-/// A log whose end is unknown skips this many offsets. That is 128 for each byte of a full upload.
-pub(super) const SKIPPED_OFFSETS: i64 = 1 << 30;
 
 /// Something that a repair gives up in one log.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -10,12 +10,11 @@ use ottla_records::{
     BatchHeader, BatchMut, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerEpoch, ProducerId,
     ProducerInstance, TimestampMs, crc::crc32c,
 };
-use ottla_storage::{Aborted, OpenTransaction, Shard};
+use ottla_storage::{Aborted, OpenTransaction, Shard, gaps::SKIPPED_OFFSETS};
 
 use super::{
     ATTEMPTS, RepairError,
     aborts::{Rebuilt, RebuiltLists},
-    loss::SKIPPED_OFFSETS,
     salvage::{self, Piece},
 };
 use crate::{

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_records::Offset;
-use ottla_storage::{Log, deletion_notes};
+use ottla_storage::{Log, deletion_notes, gaps::records_in};
 
 use super::oldest::{SIZE_CLASS_FACTOR, topic_of};
 use crate::{log::LocalLog, space::DeletionPlan};
@@ -16,8 +16,8 @@ pub(super) fn hold(log: &LocalLog) -> Offset {
 /// Estimates the size of the records from the hold on, as if all records had the same size.
 pub(super) fn backlog_bytes(log: &LocalLog) -> u64 {
     let bounds = log.bounds();
-    let unread = bounds.high_watermark.0.saturating_sub(hold(log).0).max(0).unsigned_abs();
-    let all = bounds.high_watermark.0.abs_diff(bounds.log_start.0).max(unread).max(1);
+    let unread = records_in(log, hold(log)..bounds.high_watermark).unsigned_abs();
+    let all = records_in(log, bounds.log_start..bounds.high_watermark).unsigned_abs().max(unread).max(1);
     (u128::from(log.size()) * u128::from(unread) / u128::from(all)) as u64
 }
 

@@ -30,7 +30,9 @@ use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Clock, DeletedBy, Log, TimeJudge,
     conditions::{Case, Conditions, causes::RETENTION_FAILS},
-    deletion_notes, limit_of_age, log_deletion,
+    deletion_notes,
+    gaps::records_in,
+    limit_of_age, log_deletion,
 };
 use ottla_storage_files::{
     disk::{RemoteError, is_full},
@@ -316,7 +318,8 @@ impl Retention {
             // After an error, the disk is full or the store is stopping. The next check tries again.
             if matches!(moved.blocking_recv(), Ok(Ok(()))) {
                 if cause == SETTING && !deleted.is_empty() {
-                    deletion_notes(&*log).count_for_disk_limit(deleted.end.0.abs_diff(deleted.start.0));
+                    let records = records_in(&*log, deleted.clone());
+                    deletion_notes(&*log).count_for_disk_limit(records.unsigned_abs());
                 }
                 log_deletion(&log.name(), deleted, cause);
                 self.remove_segments(&log);

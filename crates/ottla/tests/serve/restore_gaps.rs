@@ -1,0 +1,166 @@
+//! The offsets that partitions skip after a restore: no consumer misses a record, and no count includes them.
+
+use std::fs;
+
+use ottla_protocol::{
+    ErrorCode, Records,
+    messages::{
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
+        offset_for_leader_epoch::{
+            OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+        },
+    },
+};
+use ottla_records::{BatchHeader, Batches};
+use ottla_storage::gaps::SKIPPED_OFFSETS;
+use ottla_testing_internal::{TestClient, eventually};
+use rustix::process::Signal;
+
+use super::{
+    check_produced, end_offset,
+    process::{Ottla, dir},
+};
+use crate::{cli::shell::Shell, http::web::Web};
+
+/// The versions of Fetch that kafka-go and current clients use.
+const OLD: i16 = 10;
+const NEW: i16 = 12;
+
+/// Runs a script that must succeed.
+#[track_caller]
+fn run(shell: &Shell, broker: &Ottla, script: &str) -> String {
+    let output = shell.run(&format!("set -e; OTTLA_BOOTSTRAP={}\n{script}", broker.addresses[0]));
+    assert!(!output.contains("[exit "), "{script}\n{output}");
+    output
+}
+
+/// A broker on a backup that was made after this script.
+fn restored(shell: &Shell, script: &str) -> Ottla {
+    let original = Ottla::start(shell.dir.path(), &[]);
+    run(shell, &original, &format!("{script}\nottla storage backup backup"));
+    original.kill();
+    Ottla::start(shell.dir.path(), &["--data=backup", "--set=http.listen=127.0.0.1:0"])
+}
+
+/// The batches that a client gets from an offset of the topic `t`.
+fn fetch(client: &mut TestClient, version: i16, fetch_offset: i64) -> Vec<BatchHeader> {
+    let partition =
+        FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
+    let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
+    let answer = client.call(version, &FetchRequest { topics: vec![topic], ..FetchRequest::default() });
+    let answer = &answer.responses[0].partitions[0];
+    assert_eq!(answer.error_code, ErrorCode::NONE, "at {fetch_offset}");
+    let Records::Bytes(bytes) = &answer.records else { return Vec::new() };
+    Batches::new(bytes.clone()).map(|batch| *batch.unwrap().header()).collect()
+}
+
+/// The offsets of the records that a client gets from an offset on, if it takes markers for records.
+fn offsets_from(client: &mut TestClient, version: i16, mut position: i64) -> Vec<i64> {
+    let mut offsets = Vec::new();
+    while let batches @ [.., last] = &fetch(client, version, position)[..] {
+        assert!(last.record_count > 0, "a response ends with an empty batch");
+        offsets.extend(batches.iter().filter(|it| it.record_count > 0).map(|it| it.base_offset.0));
+        position = last.next_offset().0;
+    }
+    offsets
+}
+
+fn end_of_epoch(client: &mut TestClient, leader_epoch: i32) -> i64 {
+    let partition = OffsetForLeaderPartition { leader_epoch, ..OffsetForLeaderPartition::default() };
+    let topic = OffsetForLeaderTopic { topic: "t".into(), partitions: vec![partition], ..Default::default() };
+    let request = OffsetForLeaderEpochRequest { topics: vec![topic], ..Default::default() };
+    client.call(4, &request).topics[0].partitions[0].end_offset
+}
+
+#[test]
+fn each_position_leads_to_the_first_new_record() {
+    let shell = Shell::new("127.0.0.1:1");
+    let broker = restored(&shell, "ottla topic create t; echo old | ottla produce t");
+    let client = &mut broker.client();
+    let end = end_offset(client, "t");
+    assert!(end > SKIPPED_OFFSETS, "{end}");
+    assert_eq!(run(&shell, &broker, "ottla consume t --until end"), "old\n");
+    let epoch = fetch(client, NEW, 0)[0].leader_epoch.0;
+    assert_eq!(end_of_epoch(client, epoch), end, "no consumer finds a truncation");
+    for position in [1, 7, end - 1] {
+        assert_eq!(offsets_from(client, NEW, position), [end - 1], "only the marker");
+        assert_eq!(offsets_from(client, OLD, position), [0; 0]);
+    }
+    check_produced(client, "t", &["new"], end);
+
+    // The gap survives a crash, and a restart leaves no further one.
+    broker.kill();
+    let broker = Ottla::start(shell.dir.path(), &["--data=backup"]);
+    let client = &mut broker.client();
+    assert_eq!([end_offset(client, "t"), end_of_epoch(client, epoch)], [end + 1, end]);
+    assert_eq!(offsets_from(client, OLD, 0), [0, end]);
+    assert_eq!(offsets_from(client, NEW, 0), [0, end - 1, end]);
+    assert_eq!(run(&shell, &broker, "ottla consume t --from -2 --until end"), "old\nnew\n");
+
+    // A position stays valid as long as no record after it is deleted.
+    run(&shell, &broker, &format!("ottla topic delete-records t --before {end} --yes"));
+    for version in [OLD, NEW] {
+        assert_eq!([1, 7].map(|position| offsets_from(client, version, position)), [[end]; 2]);
+    }
+}
+
+#[test]
+fn an_old_client_passes_a_gap_after_compacted_records() {
+    let shell = Shell::new("127.0.0.1:1");
+    let script = "ottla topic create t --set cleanup.policy=compact --set segment.ms=1 --set min.cleanable.dirty.ratio=0
+        echo kept | ottla produce t --key one; echo replaced | ottla produce t --key two";
+    restored(&shell, script).stop(Signal::TERM);
+    let broker = Ottla::start(shell.dir.path(), &["--data=backup", "--set=log.cleaner.backoff.ms=10"]);
+    let client = &mut broker.client();
+    let end = end_offset(client, "t");
+    run(&shell, &broker, "echo new | ottla produce t --key two; echo last | ottla produce t --key three");
+    assert!(eventually(|| !offsets_from(client, OLD, 0).contains(&1)));
+    assert_eq!(offsets_from(client, OLD, 0), [0, end, end + 1]);
+}
+
+#[test]
+fn no_count_includes_the_gap() {
+    let shell = Shell::new("127.0.0.1:1");
+    let script = r"ottla topic create t; ottla group reset-offsets jobs --share --topic t --to beginning --yes
+        printf 'a\nb\n' | ottla produce t; ottla consume t -g done -n 2; ottla consume t -g behind -n 1";
+    let broker = restored(&shell, script);
+    let end = end_offset(&mut broker.client(), "t");
+    let lag = |group: &str| run(&shell, &broker, &format!("ottla group describe {group} -o json"));
+    assert!(
+        lag("done").contains(&format!(r#""committed":{end},"#)),
+        "Kafka's tools see no lag: {}",
+        lag("done")
+    );
+    run(&shell, &broker, "echo c | ottla produce t");
+    for (group, records) in [("done", 1), ("behind", 2), ("jobs", 3)] {
+        assert!(lag(group).contains(&format!(r#""lag":{records},"#)), "{}", lag(group));
+    }
+    let plan = shell.run(&format!("ottla topic delete t -b {}", broker.addresses[0]));
+    assert!(plan.contains(" 3 records") && plan.contains("jobs (3), behind (2), done (1)"), "{plan}");
+
+    let web = Web::of(broker, dir());
+    let topic = web.get("/api/v1/topics/t");
+    assert_eq!((topic["records"].as_i64(), topic["lag"].as_i64()), (Some(3), Some(6)), "{topic}");
+    assert_eq!(run(&shell, &web.broker, "ottla consume t -g jobs --share -n 3"), "a\nb\nc\n");
+}
+
+#[test]
+fn only_a_restore_that_may_have_lost_records_leaves_a_gap() {
+    let shell = Shell::new("127.0.0.1:1");
+    let dir = shell.dir.path();
+    fs::create_dir(dir.join("bucket")).unwrap();
+    let url = format!("file://{}/bucket", dir.display());
+    let broker = Ottla::start(dir, &["--bucket", &url]);
+    run(&shell, &broker, "ottla topic create t; echo old | ottla produce t");
+    assert!(eventually(|| fs::read_to_string(dir.join("log")).unwrap().contains("a complete restore point")));
+    broker.stop(Signal::TERM);
+
+    let moved = Ottla::start(dir, &["--bucket", &url, "--restore", "--data=moved"]);
+    assert_eq!(end_offset(&mut moved.client(), "t"), 1);
+    moved.stop(Signal::TERM);
+    let snapshot = Ottla::start(dir, &["--bucket", &url, "--from-snapshot", "--data=moved"]);
+    assert!(end_offset(&mut snapshot.client(), "t") > SKIPPED_OFFSETS);
+    snapshot.stop(Signal::TERM);
+    let check = shell.run(&format!("ottla storage check {url}"));
+    assert!(check.contains("1 topic and 1 record"), "{check}");
+}
