@@ -114,13 +114,13 @@ fn a_secret_in_the_url_of_a_bucket_is_refused_and_not_repeated() {
 }
 
 /// The only member of a group, which is named after its kind.
-struct Member {
+pub(super) struct Member {
     group: &'static str,
     id: String,
     epoch: i32,
 }
 
-const GROUPS: [&str; 3] = ["classic", "static", "consumer"];
+pub(super) const GROUPS: [&str; 3] = ["classic", "static", "consumer"];
 
 fn instance(group: &str) -> Option<&'static str> {
     (group == "static").then_some("instance")
@@ -139,7 +139,7 @@ fn consumer_heartbeat(member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
 }
 
 impl Member {
-    fn join(client: &mut TestClient, group: &'static str) -> Self {
+    pub(super) fn join(client: &mut TestClient, group: &'static str) -> Self {
         if group == "consumer" {
             return Self {
                 group,
@@ -167,7 +167,7 @@ impl Member {
         Self { group, id: joined.member_id.to_string(), epoch: joined.generation_id }
     }
 
-    fn heartbeat(&self, client: &mut TestClient) -> ErrorCode {
+    pub(super) fn heartbeat(&self, client: &mut TestClient) -> ErrorCode {
         if self.group == "consumer" {
             return client.call(1, &consumer_heartbeat(self.epoch)).error_code;
         }
@@ -181,7 +181,7 @@ impl Member {
         client.call(3, &request).error_code
     }
 
-    fn commit(&self, client: &mut TestClient, committed_offset: i64) -> ErrorCode {
+    pub(super) fn commit(&self, client: &mut TestClient, committed_offset: i64) -> ErrorCode {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
         let request = OffsetCommitRequest {
             group_id: self.group.into(),

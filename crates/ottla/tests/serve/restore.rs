@@ -45,7 +45,7 @@ fn succeed(dir: &Path, command: &str) -> String {
 }
 
 /// Copies the directory of a broker that is idle or has ended, as a snapshot would.
-fn snapshot(dir: &Path, name: &str) {
+pub(super) fn snapshot(dir: &Path, name: &str) {
     assert!(Command::new("cp").args(["-a", "ottla-data", name]).current_dir(dir).status().unwrap().success());
 }
 
@@ -113,7 +113,7 @@ fn a_restore_needs_an_empty_directory_and_keeps_the_records_of_an_older_version(
     assert_eq!(retention(dir, &["--data", "new", "--insecure"]).0, "-1");
 }
 
-fn init(client: &mut TestClient, id: Option<&'static str>) -> ProducerInstance {
+pub(super) fn init(client: &mut TestClient, id: Option<&'static str>) -> ProducerInstance {
     let request = InitProducerIdRequest {
         transactional_id: id.map(Into::into),
         transaction_timeout_ms: 600_000,
@@ -181,17 +181,32 @@ fn a_copy_gives_out_no_number_of_its_original() {
 }
 
 /// Writes a record in a transaction that its partition joins by itself.
-fn send(client: &mut TestClient, topic: &str, producer: ProducerInstance, sequence: i32) -> ErrorCode {
+pub(super) fn send(
+    client: &mut TestClient,
+    topic: &str,
+    producer: ProducerInstance,
+    sequence: i32,
+) -> ErrorCode {
+    send_in(12, client, topic, producer, sequence)
+}
+
+pub(super) fn send_in(
+    version: i16,
+    client: &mut TestClient,
+    topic: &str,
+    producer: ProducerInstance,
+    sequence: i32,
+) -> ErrorCode {
     let mut batch =
         BatchBuilder::new().producer(producer.id, producer.epoch, Sequence(sequence)).transactional();
     batch.push(&NewRecord { value: Some(topic.as_bytes()), ..NewRecord::default() }).unwrap();
     let mut request = produce(topic, &["replaced"]);
     request.transactional_id = Some("bank".into());
     request.topic_data[0].partition_data[0].records = batch.build().unwrap().into();
-    client.call(12, &request).responses[0].partition_responses[0].error_code
+    client.call(version, &request).responses[0].partition_responses[0].error_code
 }
 
-fn commit(client: &mut TestClient, producer: ProducerInstance) -> ErrorCode {
+pub(super) fn commit(client: &mut TestClient, producer: ProducerInstance) -> ErrorCode {
     let request = EndTxnRequest {
         transactional_id: "bank".into(),
         producer_id: producer.id.0,
@@ -216,18 +231,18 @@ fn a_copy_commits_no_half_of_a_transaction() {
     broker.kill();
     snapshot(dir, "snapshot");
     snapshot(dir, "declared");
+    fs::remove_file(dir.join("declared/running")).unwrap();
 
     // The original continues the transaction after its crash.
     let broker = Ottla::start(dir, &[]);
     let client = &mut broker.client();
     assert_eq!([send(client, "credits", producer, 0), commit(client, producer)], [ErrorCode::NONE; 2]);
 
-    // A snapshot knows from the sequence of the next transaction that it lacks the credit.
-    for (data, sequence) in [("before", 0), ("during", 0), ("snapshot", 1), ("declared", 0)] {
+    for data in ["before", "during", "snapshot", "declared"] {
         let flag = (data == "declared").then_some("--from-snapshot");
         let broker = Ottla::start(dir, &Vec::from_iter(["--data", data].into_iter().chain(flag)));
         let client = &mut broker.client();
-        assert_eq!(send(client, "credits", producer, sequence), ErrorCode::INVALID_PRODUCER_EPOCH, "{data}");
+        assert_eq!(send(client, "credits", producer, 0), ErrorCode::INVALID_PRODUCER_EPOCH, "{data}");
         assert_eq!(commit(client, producer), ErrorCode::PRODUCER_FENCED, "{data}");
         init(client, Some("bank"));
         let end = end_offset(client, "debits");

@@ -40,6 +40,8 @@ pub(crate) struct Index {
     /// That of the last row.
     pub(crate) revision: u64,
     pub(crate) highest_id: i32,
+    /// New ids are above this one too. The rows may come from a snapshot, whose original has given out further ids.
+    pub(crate) skipped_id: i32,
     /// An estimate of its memory.
     pub(crate) bytes: usize,
     schemas: SortedMap<i32, Identity>,

@@ -204,7 +204,8 @@ impl Registry {
         let id = match known {
             Some(id) => id,
             None => {
-                let (id, mut identity) = (following(index.highest_id, "id")?, candidate.identity);
+                let id = following(index.highest_id.max(index.skipped_id), "id")?;
+                let mut identity = candidate.identity;
                 // One text can be a schema of two formats.
                 if index.ids(identity.guid, |it| it.guid).next().is_some() {
                     identity.guid = identity.fingerprint;

@@ -10,7 +10,10 @@ use std::{
 use ottla_budget::{RAISE_BUDGET, RegistryPlan};
 use ottla_lean::{boxed, task::spawn};
 use ottla_schema::{Definition, Part};
-use ottla_storage::{BoxFuture, SchemaChange, SchemaRow, StateStoreError, Storage};
+use ottla_storage::{
+    BoxFuture, SchemaChange, SchemaRow, StateStoreError, Storage, TimeJudge,
+    clock_numbers::taken_schema_id_at_start,
+};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::{
     sync::{Mutex, Semaphore},
@@ -36,12 +39,13 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// The schema registry of a broker.
 pub struct Registry {
     storage: Arc<dyn Storage>,
+    time: Arc<TimeJudge>,
     index: RwLock<Index>,
     index_bytes_max: usize,
     pub(crate) list_bytes_max: usize,
     texts: Cache<Schema>,
     pub(crate) definitions: Cache<Definition>,
-    /// Held while rows are read. It has the incarnation in which a broker of a cluster has built the index.
+    /// Held while rows are read. It has the incarnation in which the index was built, which is 0 on a single broker.
     following: Mutex<Option<u64>>,
     /// Held from the plan of a change to its commit, so that the changes of one broker never conflict.
     pub(crate) changing: Mutex<()>,
@@ -68,10 +72,11 @@ pub struct RegistrySize {
 
 impl Registry {
     /// An empty registry that may grow to `memory_bytes`. [`follow`](Self::follow) loads it.
-    pub fn new(storage: Arc<dyn Storage>, memory_bytes: usize) -> Arc<Self> {
+    pub fn new(storage: Arc<dyn Storage>, time: Arc<TimeJudge>, memory_bytes: usize) -> Arc<Self> {
         let plan = RegistryPlan::of(memory_bytes);
         Arc::new(Self {
             storage,
+            time,
             index: RwLock::default(),
             index_bytes_max: plan.index,
             list_bytes_max: plan.list,
@@ -91,17 +96,25 @@ impl Registry {
         let registry = self.clone();
         Box::pin(async move {
             let mut built_in = registry.following.lock().await;
-            let incarnation = registry.storage.cluster().map(|cluster| cluster.view().versions.incarnation);
-            if *built_in == incarnation {
+            let incarnation =
+                registry.storage.cluster().map_or(0, |cluster| cluster.view().versions.incarnation);
+            if *built_in == Some(incarnation) {
                 return registry.read_rows(&registry.index).await;
             }
             // The database may be a restored copy now, whose revisions mean other rows.
             let fresh = RwLock::default();
             registry.read_rows(&fresh).await?;
-            std::mem::swap(&mut *registry.index.write(), &mut *fresh.write());
-            *built_in = incarnation;
+            let mut fresh = fresh.into_inner();
+            fresh.skipped_id = taken_schema_id_at_start(fresh.highest_id, registry.time.now_for_numbers());
+            std::mem::swap(&mut *registry.index.write(), &mut fresh);
+            *built_in = Some(incarnation);
             Ok(())
         })
+    }
+
+    /// Lets the ids continue without a gap, because the data is new. Call it after the first [`follow`](Self::follow).
+    pub fn skip_no_ids(&self) {
+        self.index.write().skipped_id = 0;
     }
 
     /// In a cluster, learns of the schemas that other brokers have just registered. Call it before you call a schema unknown.

@@ -1,7 +1,7 @@
 //! How long the stored sessions have been without a connection.
 //!
-//! At a start, a clock that is ahead looks like downtime. So the downtime counts only after an hour, as it does for records,
-//! or once the clock is confirmed.
+//! At a start, a clock that is ahead looks like downtime. So the downtime counts only after an hour, or once the clock is
+//! confirmed.
 
 use std::time::Duration;
 

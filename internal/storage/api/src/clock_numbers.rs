@@ -21,6 +21,10 @@ const SCHEMA_ID_CYCLE: (i64, i64) = (4, 32_000_000);
 /// A restore can skip a whole cycle. So the upper half of the ids has a smaller one, which leaves ids for thousands of restores.
 const HIGH_SCHEMA_ID_CYCLE: (i64, i64) = (1000, 100_000);
 const HIGH_SCHEMA_ID_MIN: i32 = 1 << 30;
+/// Starts are far more frequent than restores. So they have a small cycle, which the seconds make up for in 28 hours.
+const START_SCHEMA_ID_CYCLE: (i64, i64) = (4, 100_000);
+/// A start skips at least this many schema ids. The cycle passes them in four seconds, so most crash loops skip no whole cycle.
+const START_SCHEMA_IDS_SKIPPED: i32 = 1000;
 
 /// The lowest epoch that a leader or a group may begin at this time.
 pub fn lowest_epoch(now: TimestampMs) -> i32 {
@@ -49,8 +53,24 @@ pub fn taken_schema_id(used: i32, now: TimestampMs) -> i32 {
     }
     // The restores of release 0.5 have continued from the seconds.
     let lowest = used.max(seconds);
-    let (step_ms, ids) = if lowest < HIGH_SCHEMA_ID_MIN { SCHEMA_ID_CYCLE } else { HIGH_SCHEMA_ID_CYCLE };
-    let position = (now.0 - EPOCH_ZERO_MS) / step_ms;
+    next_in_cycle(
+        lowest,
+        if lowest < HIGH_SCHEMA_ID_MIN { SCHEMA_ID_CYCLE } else { HIGH_SCHEMA_ID_CYCLE },
+        now,
+    )
+}
+
+/// Like [`taken_schema_id`], for any start: its data may be a snapshot. `highest` is the highest stored id. Starts never skip the
+/// last 67 million ids, so they cannot use the ids up.
+pub fn taken_schema_id_at_start(highest: i32, now: TimestampMs) -> i32 {
+    let lowest = highest.saturating_add(START_SCHEMA_IDS_SKIPPED).max(lowest_epoch(now));
+    let taken = next_in_cycle(lowest, START_SCHEMA_ID_CYCLE, now);
+    if i64::from(taken) < EPOCH_MAX { taken } else { highest }
+}
+
+/// The first id from `lowest` on that is at the clock's position in the cycle.
+fn next_in_cycle(lowest: i32, (step_ms, ids): (i64, i64), now: TimestampMs) -> i32 {
+    let position = now.0.saturating_sub(EPOCH_ZERO_MS) / step_ms;
     lowest.saturating_add((position - i64::from(lowest)).rem_euclid(ids) as i32)
 }
 
@@ -84,6 +104,31 @@ mod tests {
         assert!(last < 1_700_000_000, "{last}");
         assert_eq!(taken_at(last, 31_000_060) - taken_at(last, 31_000_000), 60);
         assert_eq!([taken_at(10_000, -5), taken_at(i32::MAX, 7)], [10_000, i32::MAX]);
+    }
+
+    fn taken_at_start(highest: i32, ms: i64) -> i32 {
+        taken_schema_id_at_start(highest, TimestampMs(EPOCH_ZERO_MS + ms))
+    }
+
+    #[test]
+    fn a_start_on_a_snapshot_leaves_room_for_the_schemas_of_the_original() {
+        for start in (30_000_000_000..30_200_000_000).step_by(999_983) {
+            let original = taken_at_start(7, start);
+            for pause in [400, 60_000, 399_000, 101_000_000, 3_000_000_000] {
+                assert!(taken_at_start(7, start + pause).abs_diff(original) >= 100, "{start} + {pause}");
+                assert!(taken_at_start(original, start + pause) >= original + 1000);
+            }
+        }
+    }
+
+    #[test]
+    fn starts_with_new_schemas_do_not_use_up_the_ids() {
+        let last = |starts: i64, pause_ms: i64| {
+            (0..starts).fold(0, |highest, it| taken_at_start(highest, 30_000_000_000 + it * pause_ms) + 1)
+        };
+        assert!(last(100_000, 5000) < 160_000_000);
+        assert!(last(3650, 86_400_000) < 400_000_000);
+        assert!(last(100_000, 100) < i32::MAX - 60_000_000);
     }
 
     #[test]

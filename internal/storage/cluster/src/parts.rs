@@ -68,6 +68,7 @@ impl Parts {
             suspects: Suspects::default(),
         });
         let writer = Arc::new(Writer {
+            started_at: time.now_for_numbers(),
             node,
             limits,
             upload_interval: options.upload_interval,
@@ -95,6 +96,7 @@ impl Parts {
             merging: Budget::new(limits.merging),
             cleaning: Cleaning::default(),
             findings: LoadedFindings::default(),
+            takeover_code: parking_lot::Mutex::default(),
             heads: Heads::default(),
         };
         let member = Member {

@@ -12,5 +12,7 @@ pub const BUCKET_NOTE_BYTES: u64 = 8192;
 pub const FOREIGN_BYTES_FILE: &str = "foreign.bytes";
 /// Name of the file that the running process holds a lock on.
 pub const LOCK_FILE: &str = "lock";
+/// Name of the file that exists while a broker runs, and after its crash.
+pub const RUNNING_FILE: &str = "running";
 /// Name of the file that caches the greatest timestamps of closed segments.
 pub const TIMES_FILE: &str = "segment.times";

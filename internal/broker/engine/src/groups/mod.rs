@@ -20,6 +20,7 @@
 //! | `pattern_syntax` | their syntax, which is RE2/J's |
 //! | `interests` | keeps a group's interests in step with its members and its topics |
 //! | `positions` | tells consumers where their group starts without a commit |
+//! | `rejoining` | removes members whose positions may be beyond the end of a log |
 //! | `expiry` | the deletion of expired offsets |
 //! | `memory` | the memory budget of groups |
 //! | `documents` | groups as rows of the state database and back |
@@ -55,6 +56,7 @@ mod parts;
 pub mod pattern_syntax;
 mod patterns;
 mod positions;
+mod rejoining;
 mod scheduler;
 mod settings;
 mod share_group;

@@ -8,11 +8,11 @@ use tokio::sync::oneshot;
 
 use super::{
     claims::{CommitClaim, FetchClaim},
-    classic_group::remove_members,
     error::GroupError,
     group::{CONSUMER, Group},
     handle::Groups,
     parts::GroupParts,
+    rejoining::make_rejoin,
     step::Step,
 };
 use crate::{internal::MARK_PREFIX, losses::offsets_of, positions::INTEREST_BYTES};
@@ -134,18 +134,7 @@ impl Groups {
                 (!offsets.is_empty()).then(|| parts.env.storage.groups().commit_offsets(&group.id, offsets))
             });
             let _ = sender.send((stored, !members.is_empty()));
-            if members.is_empty() {
-                step.reply_to_waiting(vec![(token, classic::Answer::Left(Vec::new()))]);
-                return Ok(());
-            }
-            step.outcome.keeps_interests = true;
-            let reason = Some("an undelete has moved the group's offsets");
-            let leaving = members.iter().map(|it| classic::Leaving {
-                member_id: it.as_str(),
-                instance_id: None,
-                reason,
-            });
-            remove_members(group, step, token, &Vec::from_iter(leaving))
+            make_rejoin(group, step, token, &members, "an undelete has moved the group's offsets")
         })
         .await?;
         let (stored, had_members) = begun.await.map_err(|_| GroupError::Stopping)?;

@@ -10,10 +10,8 @@ use ottla_coordinator::{
     transaction::{Adding, Refusal},
 };
 use ottla_lean::task::spawn;
-use ottla_records::{BatchHeader, ProducerInstance, Sequence};
-use ottla_storage::{
-    Admission, Log, ProducerEntry, Refusals, StateStoreError, Ticket, conditions::Case, follows,
-};
+use ottla_records::{BatchHeader, ProducerInstance};
+use ottla_storage::{Admission, Log, Refusals, StateStoreError, Ticket};
 
 use super::{TransactionError, TransactionLock, Transactions, partition_of};
 use crate::Topic;
@@ -33,6 +31,7 @@ impl From<TransactionError> for BatchesError {
             TransactionError::Refused(Refusal::Ending)
             | TransactionError::Store(StateStoreError::DiskFull | StateStoreError::Failed(_))
             | TransactionError::NoMemory
+            | TransactionError::Moved
             | TransactionError::Stopping => Self::Resend(error),
             _ => Self::Refused(error),
         }
@@ -51,9 +50,6 @@ impl Transactions {
         joins: bool,
         batches: impl Fn() -> I,
     ) -> Result<Option<TransactionLock>, BatchesError> {
-        if self.env.storage.capabilities().admits_transactions {
-            return Ok(None);
-        }
         let own = || {
             batches()
                 .filter(|(topic, _, header)| {
@@ -63,6 +59,15 @@ impl Transactions {
                     Some((partition_of(topic, index), topic.partition(index)?, header))
                 })
         };
+        if self.env.storage.capabilities().admits_transactions {
+            if joins {
+                let is_open =
+                    |log: &Arc<dyn Log>| log.open_transactions().iter().any(|it| it.producer == sender);
+                let new = Vec::from_iter(own().filter(|(_, log, _)| !is_open(log)).map(|it| it.0));
+                self.join_at_coordinator(id, sender, &new).await?;
+            }
+            return Ok(None);
+        }
         let joining = if joins { own().map(|(partition, ..)| partition).collect() } else { Vec::new() };
         let lock = self.add_to_transaction(id, sender, joining, Adding::WithRecords).await?;
         if lock.slot.inherited.is_none() {
@@ -70,7 +75,7 @@ impl Transactions {
         }
         let own = own().map(|(partition, log, header)| (partition, log.clone(), header)).collect();
         // The abort must not be interrupted.
-        let checked = spawn(lock.check_inherited(own)).await;
+        let checked = spawn(lock.check_inherited_batches(own, joins)).await;
         Ok(Some(checked.unwrap_or(Err(TransactionError::Stopping))?))
     }
 }
@@ -95,26 +100,6 @@ impl TransactionLock {
         });
         ticket
     }
-
-    /// Aborts a transaction that was open when the broker started, if a batch does not continue its log. The broker has then
-    /// started from a snapshot, which lacks records of this transaction or its end.
-    async fn check_inherited(
-        mut self,
-        batches: Vec<(TopicPartition, Arc<dyn Log>, BatchHeader)>,
-    ) -> Result<Self, TransactionError> {
-        for (partition, log, header) in batches {
-            if self.slot.inherited.as_mut().is_some_and(|checked| checked.insert(partition))
-                && !continues(&self.coordinator.env.storage.producers(&log).await, &header)
-            {
-                self.abort().await?;
-                let why =
-                    format!("{} lacks its earlier records; was the data directory restored?", log.name());
-                self.report_abort(Case::of_log(&log.name(), &"").names, &why);
-                return Err(Refusal::Fenced.into());
-            }
-        }
-        Ok(self)
-    }
 }
 
 pub(super) fn admitted(admission: Admission) -> Result<(), Refusal> {
@@ -124,14 +109,4 @@ pub(super) fn admitted(admission: Admission) -> Result<(), Refusal> {
         Admission::Fenced(_) => Err(Refusal::Fenced),
         Admission::UnknownProducer => Err(Refusal::UnknownProducer),
     }
-}
-
-/// Whether a batch leaves no gap after the last one of its producer.
-fn continues(producers: &[ProducerEntry], header: &BatchHeader) -> bool {
-    let known = producers
-        .iter()
-        .find(|it| (it.producer_id, it.producer_epoch) == (header.producer_id, header.producer_epoch));
-    let expected =
-        known.and_then(|it| it.batches.last()).map_or(Sequence(0), |last| last.last_sequence.plus(1));
-    !follows(header.base_sequence, expected)
 }

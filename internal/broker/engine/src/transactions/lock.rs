@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::transaction::{Change, Now, Refusal, Transaction};
+use ottla_coordinator::transaction::{Change, Now, Refusal, State, Transaction};
 use ottla_lean::task::spawn;
 use ottla_records::{BatchHeader, Marker, ProducerInstance};
 use ottla_storage::{
@@ -13,7 +13,7 @@ use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
 use super::{
     TransactionError, Transactions, now, rows,
-    table::{PartitionMemory, Slot},
+    table::{Inherited, PartitionMemory, Slot},
 };
 use crate::{Topic, failures::ABORTED_TRANSACTIONS};
 
@@ -85,7 +85,10 @@ impl TransactionLock {
         if lock.slot.transaction.is_none() {
             lock.slot.transaction =
                 rows::restore(lock.coordinator.env.storage.groups(), &lock.id, now).await?;
-            lock.slot.awaits_markers = !lock.coordinator.env.ownership.owns_all_shards();
+            let env = &lock.coordinator.env;
+            let is_older = lock.transaction().is_ok_and(|it| it.record().updated_at < env.started_at);
+            lock.slot.awaits_markers = !env.ownership.owns_all_shards();
+            lock.slot.inherited = (is_older && env.ownership.owns_all_shards()).then(Inherited::default);
         }
         lock.write_markers().await;
         if lock.slot.awaits_markers {
@@ -161,6 +164,8 @@ impl TransactionLock {
         stored?;
         if change.record.marker().is_some() {
             self.slot.refusals = Refusals::default();
+        }
+        if change.record.state() != State::Ongoing {
             self.slot.inherited = None;
         }
         let now = self.now();

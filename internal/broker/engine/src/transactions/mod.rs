@@ -6,11 +6,13 @@
 //! | `lock` | [`TransactionLock`], and the steps of a change |
 //! | `requests` | the requests of producers |
 //! | `batches` | admits the batches of a transaction |
+//! | `inherited` | the signs that a snapshot lacks a part of a transaction |
 //! | `admin` | the requests of operators |
 //! | `import` | the ids of another cluster |
 //! | `open` | the open transactions of partitions, and the ids that they belong to |
 //! | `upkeep` | time-outs, missing markers and expired ids |
 //! | `cluster` | the steps that differ when other brokers lead the partitions |
+//! | `joins` | in a cluster, adds the partitions of producers that do not add them in advance |
 //! | `producer_ids` | gives out producer ids, also to producers without transactions |
 //! | `rows` | records as rows of the store, and back |
 //!
@@ -24,6 +26,8 @@ mod admin;
 mod batches;
 mod cluster;
 mod import;
+mod inherited;
+mod joins;
 mod lock;
 mod open;
 mod producer_ids;
@@ -43,6 +47,7 @@ use ottla_records::PartitionIndex;
 use ottla_storage::{AppendError, Clock, StateStoreError};
 use thiserror::Error;
 
+pub(crate) use self::joins::JOIN_CALL;
 pub use self::{
     admin::TransactionOverview,
     batches::BatchesError,

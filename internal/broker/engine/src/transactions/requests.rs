@@ -70,6 +70,7 @@ impl Transactions {
         adding: Adding,
     ) -> Result<TransactionLock, TransactionError> {
         self.with_lock(id, move |mut lock| async move {
+            lock.check_inherited_epoch(sender).await?;
             let change = lock.transaction()?.add(sender, partitions, adding, lock.now())?;
             lock.make(change).await?;
             Ok(lock)
@@ -91,12 +92,14 @@ impl Transactions {
         }
         let TransactionalOffsets { group, claim, rows, joins } = offsets;
         self.with_lock(id, move |mut lock| async move {
-            let transaction = lock.transaction()?;
-            let change = transaction.add(sender, vec![OFFSETS_PARTITION], Adding::InAdvance, lock.now())?;
+            lock.check_inherited_epoch(sender).await?;
+            let change =
+                lock.transaction()?.add(sender, vec![OFFSETS_PARTITION], Adding::InAdvance, lock.now())?;
             if !joins {
+                lock.check_inherited_partition(OFFSETS_PARTITION).await?;
                 lock.admit(sender, OFFSETS_PARTITION)?;
             }
-            let change = change.unwrap_or(Change::to(*transaction.record()));
+            let change = change.unwrap_or(Change::to(*lock.transaction()?.record()));
             let stored = rows::to_stored(&lock.id, &change);
             let store = |store: &dyn GroupStore, group: &str, rows| {
                 store.change_transaction(TransactionChange { offsets: Some((group.into(), rows)), ..stored })
@@ -119,13 +122,20 @@ impl Transactions {
         outcome: Outcome,
         raises_epoch: bool,
     ) -> Result<ProducerInstance, TransactionError> {
-        self.with_lock(id, move |mut lock| async move {
+        // A successor would abort the transaction.
+        let is_refused = || outcome == Outcome::Commit && self.env.storage.lacks_lease();
+        if is_refused() {
+            return Err(TransactionError::Moved);
+        }
+        let ending = self.with_lock(id, move |mut lock| async move {
+            lock.check_inherited_epoch(sender).await?;
             let transaction = lock.transaction()?;
             let next = if raises_epoch { Some(lock.next_producer().await?) } else { None };
             let change = transaction.end(sender, outcome, next, lock.now())?;
             lock.make(change).await?;
             Ok(lock.transaction()?.record().producer)
-        })
-        .await
+        });
+        let producer = ending.await?;
+        if is_refused() { Err(TransactionError::Moved) } else { Ok(producer) }
     }
 }

@@ -42,11 +42,20 @@ pub(super) struct Slot {
     pub(super) partitions: PartitionMemory,
     /// The batches of the open transaction that were refused and have not been sent again. At most one for each partition.
     pub(super) refusals: Refusals,
-    /// Set while a transaction is open that this start has found. It has the partitions whose sequences were checked since.
-    pub(super) inherited: Option<SortedSet<TopicPartition>>,
+    /// On a single broker, set until the id's first transaction after the start ends, or the id gets a new producer.
+    pub(super) inherited: Option<Inherited>,
     /// Has a receiver for each batch that is not durable yet.
     pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
+}
+
+/// A transaction that may have begun before the start.
+#[derive(Default)]
+pub(super) struct Inherited {
+    /// Whether the start has found it open.
+    pub(super) was_open: bool,
+    /// The partitions whose sequences were checked since.
+    pub(super) checked: SortedSet<TopicPartition>,
 }
 
 /// The memory for the partitions of a transaction.
@@ -81,8 +90,7 @@ impl Slot {
             Self {
                 inherited: transaction
                     .as_ref()
-                    .filter(|it| it.state() == State::Ongoing)
-                    .map(|_| SortedSet::new()),
+                    .map(|it| Inherited { was_open: it.state() == State::Ongoing, ..Inherited::default() }),
                 transaction,
                 is_unsure: false,
                 awaits_markers: false,

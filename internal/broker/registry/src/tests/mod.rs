@@ -9,7 +9,7 @@ mod warning;
 
 use std::sync::Arc;
 
-use ottla_storage::Storage;
+use ottla_storage::{ManualClock, Storage, TimeJudge, conditions::Conditions};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
@@ -58,9 +58,12 @@ impl Api {
     }
 
     fn open(storage: Arc<dyn Storage>, memory_bytes: usize) -> Self {
-        let registry = Registry::new(storage.clone(), memory_bytes);
+        let clock = Arc::new(ManualClock::default());
+        let time = TimeJudge::new(clock.clone(), Conditions::new(clock));
+        let registry = Registry::new(storage.clone(), time, memory_bytes);
         let runtime = Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(registry.follow()).unwrap();
+        registry.skip_no_ids();
         Self { storage, registry, runtime, caller: Arc::new(Anybody) }
     }
 

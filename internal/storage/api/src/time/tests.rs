@@ -100,13 +100,27 @@ fn a_producer_shows_that_a_usual_downtime_was_a_wrong_clock() {
 }
 
 #[test]
+fn a_start_with_a_clock_that_is_days_ahead_deletes_nothing_early() {
+    for ahead in [HOUR, DAY, 4 * DAY] {
+        for starts in [1, 3] {
+            let run = (0..starts).fold(Run::at(BEGIN), |run, _| run.restart(ahead));
+            run.pass(DAY - MINUTE);
+            assert_eq!((run.deletes(BEGIN, DAY), &*run.codes()), (false, ""));
+            run.pass(2 * MINUTE);
+            assert!(run.deletes(BEGIN, DAY));
+        }
+    }
+}
+
+#[test]
 fn downtime_needs_no_operator() {
     let weekend = Run::at(BEGIN).restart(3 * DAY);
-    for deletes in [false, true] {
-        assert_eq!((weekend.deletes(BEGIN, DAY), &*weekend.codes()), (deletes, ""));
-        weekend.pass(HOUR);
+    for is_synchronized in [false, true] {
+        weekend.clock.set_synchronized(is_synchronized);
+        weekend.pass(2 * HOUR);
+        assert_eq!((weekend.deletes(BEGIN, DAY), &*weekend.codes()), (is_synchronized, ""));
     }
-    let short_runs = (0..9).fold(Run::at(BEGIN), |run, _| run.restart(DAY));
+    let short_runs = (0..24).fold(Run::at(BEGIN), |run, _| run.restart(DAY));
     assert!(short_runs.deletes(BEGIN, WEEK));
     let month = Run::at(BEGIN).restart(30 * DAY);
     assert_eq!((month.deletes(BEGIN, WEEK), &*month.codes()), (false, "clock-jumped"));
@@ -147,7 +161,7 @@ fn timestamps_of_a_clock_that_was_behind_survive_its_correction() {
             assert_eq!((run.judge.wall().0, &*run.codes()), (BEGIN, ""));
             run.judge.note_operator(TimestampMs(BEGIN));
             let run = run.restart(DAY);
-            run.pass(HOUR);
+            run.pass(2 * HOUR);
             assert!(!run.deletes(stamp, WEEK) && run.deletes(BEGIN, HOUR));
             run.pass(WEEK);
             assert!(run.deletes(BEGIN, WEEK));

@@ -18,7 +18,7 @@ const TOLERANCE: i64 = MINUTE;
 const AGREEMENT: i64 = 5 * MINUTE;
 /// A start believes a downtime of less than this at once. A clock in the wrong time zone is further ahead.
 const SHORT_DOWNTIME: i64 = HOUR - AGREEMENT;
-/// The broker believes a downtime of up to a long weekend if nothing contradicts it for an hour.
+/// A downtime of up to a long weekend raises no condition.
 const USUAL_DOWNTIME: i64 = 4 * DAY;
 /// A longer jump is more likely a fault than downtime.
 pub const IMPLAUSIBLE_JUMP: Duration = Duration::from_millis(IMPLAUSIBLE as u64);
@@ -50,7 +50,7 @@ pub(super) enum Trust {
     /// The clock was behind, or a remote producer agrees. That is no proof: a container has the clock of its host.
     Likely = 1,
     Confirmed = 2,
-    /// A usual downtime that nothing has contradicted yet.
+    /// A usual downtime that nothing has contradicted or confirmed yet.
     Presumed = 3,
 }
 
@@ -101,15 +101,11 @@ impl Timeline {
     pub(super) fn resume(&mut self, StoredTime { time, was_behind, mut jumps }: StoredTime) {
         let step = self.shown - time;
         let is_correction = was_behind || !is_possible(time) && is_possible(self.shown);
-        let is_usual = (-TOLERANCE..=if is_correction { TOLERANCE } else { USUAL_DOWNTIME }).contains(&step);
-        let stored_at = self.uptime - if is_usual { step.max(0) } else { 0 };
+        let is_short = (-TOLERANCE..=if is_correction { TOLERANCE } else { SHORT_DOWNTIME }).contains(&step);
+        let stored_at = self.uptime - if is_short { step.max(0) } else { 0 };
         jumps.iter_mut().for_each(|jump| jump.until += stored_at);
         *self = Self { jumps, store_due: stored_at + STORE_INTERVAL, ..Self::new(self.uptime, self.shown) };
-        if is_usual {
-            self.believe_presumed();
-            if step > SHORT_DOWNTIME {
-                self.add(Jump { size: step, until: self.uptime, is_downtime: true, trust: Trust::Presumed });
-            }
+        if is_short {
             return;
         }
         if step < 0 {
@@ -119,7 +115,8 @@ impl Timeline {
                 self.ignores_clock = true;
             }
         } else {
-            let trust = trust_in(step, time, was_behind);
+            let is_usual = !is_correction && step <= USUAL_DOWNTIME;
+            let trust = if is_usual { Trust::Presumed } else { trust_in(step, time, was_behind) };
             self.add(Jump { size: step, until: self.uptime, is_downtime: !is_correction, trust });
         }
     }
@@ -138,7 +135,6 @@ impl Timeline {
     /// Takes a new reading of both clocks.
     pub(super) fn advance(&mut self, uptime: i64, shown: i64) {
         (self.uptime, self.shown) = (bounded(uptime), bounded(shown));
-        self.believe_presumed();
         let (before, step) = (self.now(), self.shown - self.now());
         if self.ignores_clock && step < -TOLERANCE {
             return;
@@ -278,10 +274,6 @@ impl Timeline {
             Some(jump) => jump.until = until,
             None => self.add(Jump { size, until, is_downtime: false, trust: Trust::Confirmed }),
         }
-    }
-
-    fn believe_presumed(&mut self) {
-        self.jumps.retain(|jump| jump.trust != Trust::Presumed || self.uptime < jump.until + HOUR);
     }
 
     fn add(&mut self, jump: Jump) {

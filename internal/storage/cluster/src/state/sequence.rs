@@ -16,6 +16,7 @@ use super::{
 /// The facts about the bucket, the database and the broker that decide whether a batch is accepted now.
 pub(crate) struct Capacity {
     pub(crate) now: TimestampMs,
+    pub(crate) started_at: TimestampMs,
     pub(crate) is_closed: bool,
     pub(crate) is_database_full: bool,
     pub(crate) is_read_only: bool,
@@ -154,6 +155,7 @@ impl Owners {
         {
             return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
         }
+        self.logs.check_first_batch(log, &header, capacity.started_at, capacity.now)?;
         match () {
             // Markers go on, because an open transaction hides acknowledged records.
             () if header.is_control() => {}

@@ -85,6 +85,7 @@ impl Writer {
 
     pub(super) fn capacity(&self) -> Capacity {
         Capacity {
+            started_at: self.started_at,
             now: self.time.wall(),
             is_closed: self.status.has_reached(StopPhase::Closing),
             is_database_full: self.database.is_full(),

@@ -21,6 +21,7 @@ mod upload_limit;
 use std::{sync::Arc, time::Duration};
 
 use ottla_budget::ClusterPlan;
+use ottla_records::TimestampMs;
 use ottla_storage::{TimeJudge, conditions::Conditions};
 
 pub(crate) use self::{
@@ -45,6 +46,7 @@ pub(crate) struct Writer {
     pub(crate) cache: Arc<Cache>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) time: Arc<TimeJudge>,
+    pub(crate) started_at: TimestampMs,
     pub(crate) tasks: Tasks,
     pub(crate) database: Arc<dyn Database>,
     pub(crate) conditions: Conditions,

@@ -1,7 +1,10 @@
 //! Sequences of events that random runs meet too rarely.
 
-use ottla_records::{BatchHeader, Marker, Offset, Outcome, ProducerInstance, Sequence};
-use ottla_storage::{AppendError, Produced, ReadError, ReadRequest, SHARDS, Stamp, Storage, TopicStore};
+use ottla_records::{BatchHeader, Marker, Offset, Outcome, ProducerInstance, Sequence, TimestampMs};
+use ottla_storage::{
+    AppendError, Clock, Produced, ReadError, ReadRequest, SHARDS, Stamp, Storage, TopicStore,
+    clock_numbers::lowest_producer_id,
+};
 use ottla_storage_cluster::Options;
 use ottla_testing_internal::within;
 use tokio::time::sleep;
@@ -131,6 +134,25 @@ async fn a_refused_marker_does_not_refuse_the_first_batch_of_its_producer() {
     assert!(within(seconds(1), async || new.epoch(log).is_some()).await);
     coordinate(&cluster, &topic, producer, Step::Add(log)).await;
     new.write(log, build(builder(producer, 0).transactional(), 0, 10, 1)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_start_a_transaction_cannot_continue_in_a_log_that_lacks_its_first_batch() {
+    let (cluster, topic) = cluster(1).await;
+    let id_at =
+        |hours_ago: i64| lowest_producer_id(TimestampMs(cluster.host().wall().0 - hours_ago * 3_600_000));
+    let [running, forgotten] = [1, 25].map(|hours_ago| ProducerInstance::new(id_at(hours_ago).0, 0));
+    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let write =
+        |producer, sequence| broker.write(log, build(builder(producer, sequence).transactional(), 0, 10, 1));
+    for producer in [running, forgotten] {
+        coordinate(&cluster, &topic, producer, Step::Add(log)).await;
+    }
+    let gap = write(running, 1).await;
+    assert!(matches!(gap, Err(AppendError::OutOfOrderSequence { expected: Sequence(0), .. })), "{gap:?}");
+    for (producer, sequence) in [(running, 0), (running, 1), (forgotten, 7)] {
+        write(producer, sequence).await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

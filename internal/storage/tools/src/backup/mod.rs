@@ -26,6 +26,7 @@ mod holds;
 mod in_place;
 mod note;
 mod pinned;
+mod running;
 mod sealed;
 mod segments;
 pub mod target;
@@ -64,6 +65,7 @@ pub use self::{
     error::BackupError,
     in_place::{restore_in_place, restore_locked},
     note::{RESTORE_NOTE, RestoreNote, show_time},
+    running::{is_copy_of_running, mark_running, unmark_running},
 };
 use crate::{
     inspect::{

@@ -10,7 +10,7 @@ use ottla_storage_files::{
     data_dir::{
         ACCESS_FILE, CLOCK_FILE, CUT, DELETE_INCOMPLETE, DataDirParts, LENGTHS_FILE, cut_file, is_incomplete,
     },
-    file_names::{BUCKET_FILE, FOREIGN_BYTES_FILE, LOCK_FILE, TIMES_FILE},
+    file_names::{BUCKET_FILE, FOREIGN_BYTES_FILE, LOCK_FILE, RUNNING_FILE, TIMES_FILE},
     repair_swap,
     sealed::directory_number,
     segment::{Cleaned, Part, TxnIndex, file_name, parse_dir_name, parse_name},
@@ -473,7 +473,7 @@ impl Check<'_> {
         let known = |name: &str| {
             [BUCKET_FILE, LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE, TOPIC_LIST, NEW_TOPIC_LIST]
                 .contains(&name)
-                || [FOREIGN_BYTES_FILE, TIMES_FILE].contains(&name)
+                || [FOREIGN_BYTES_FILE, RUNNING_FILE, TIMES_FILE].contains(&name)
                 || MARKS.contains(&name)
                 || name.starts_with(STATE_FILE)
                 || name.starts_with(ACCESS_FILE)

@@ -13,7 +13,7 @@ use ottla_storage_files::{
     checkpoint::{Increment, decode_frames},
     data_dir::{ACCESS_FILE, CLOCK_FILE},
     disk,
-    file_names::{BUCKET_FILE, LOCK_FILE, RESERVE_FILE, TIMES_FILE},
+    file_names::{BUCKET_FILE, LOCK_FILE, RESERVE_FILE, RUNNING_FILE, TIMES_FILE},
     sealed::{Directory, SealedBatch, SealedFile, directory_number},
     segment::{
         self, Cleaned, Digest, Entries, Found, MARKER_MAX, OFFSET_ENTRY, Part, TIME_ENTRY, TXN_ENTRY, Walk,
@@ -88,6 +88,9 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         _ if path.ends_with(CLOCK_FILE) => return Ok(Some(Kind::Other("last known time"))),
         _ if path.ends_with(ACCESS_FILE) => return Ok(Some(Kind::Other("mark of secured data, as text"))),
         _ if path.ends_with(BUCKET_FILE) => return Ok(Some(Kind::Other("claim on a bucket, as text"))),
+        _ if path.ends_with(RUNNING_FILE) => {
+            return Ok(Some(Kind::Other("mark of a running broker, as text")));
+        }
         _ if path.ends_with(SCRUB_FILE) => return Ok(Some(Kind::Other("progress of the scrubber"))),
         _ if path.ends_with(TIMES_FILE) => return Ok(Some(Kind::Other("cache for searches by time"))),
         _ if path.ends_with(TOPIC_LIST) => return Ok(Some(Kind::Other("list of the topics, as text"))),

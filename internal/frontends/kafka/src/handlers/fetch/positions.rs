@@ -48,6 +48,9 @@ pub(super) async fn report(
             .iter()
             .for_each(|log| watch.note_out_of_range(consumer, &**log, slot.offset, is_shared, now));
     }
+    if slots.iter().any(is_beyond_end) {
+        context.groups.note_fetch_beyond_end().await;
+    }
     let has_idle = session.positions_noted_at.get().is_none_or(|at| now >= at + IDLE_INTERVAL);
     if has_idle {
         session.positions_noted_at.set(Some(now));
@@ -72,6 +75,11 @@ pub(super) async fn report(
             count_losses_first(context.broker(), log).await;
         }
     }
+}
+
+fn is_beyond_end(Slot { offset, result, .. }: &Slot<'_>) -> bool {
+    result.error == ErrorCode::OFFSET_OUT_OF_RANGE
+        && result.bounds.is_some_and(|it| *offset > it.high_watermark)
 }
 
 fn is_overtaken(Slot { offset, result, .. }: &Slot<'_>) -> bool {

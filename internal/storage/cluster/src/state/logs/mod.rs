@@ -9,9 +9,10 @@ use std::{mem, sync::Arc, time::Duration};
 
 use ottla_budget::ClusterPlan;
 use ottla_lean::{SortedMap, SortedSet};
-use ottla_records::{BatchHeader, LogId, Offset, TimestampMs};
+use ottla_records::{BatchHeader, LogId, Offset, Sequence, TimestampMs};
 use ottla_storage::{
-    AppendError, Copies, PRODUCER_ENTRY_BYTES, Producers, Sender, Stamp, TimeJudge, limit_of_age,
+    AppendError, Copies, PRODUCER_ENTRY_BYTES, Producers, Sender, Stamp, TimeJudge,
+    clock_numbers::lowest_producer_id, limit_of_age,
 };
 use tokio::time::Instant;
 
@@ -28,6 +29,9 @@ use crate::{
     options::Options,
     runs::Placed,
 };
+
+/// For this long after a start, a transaction may be one that has begun before it.
+const AFTER_START_MS: i64 = 900_000;
 
 /// A log of a loaded shard that this broker does not serve, because its end or its transactions are unknown.
 #[derive(Debug)]
@@ -248,6 +252,35 @@ impl Logs {
         for placed in self.contents.get(&log).into_iter().flat_map(|content| &content.runs) {
             self.damaged_runs.remove(&(placed.object, placed.run.at));
         }
+    }
+
+    /// Refuses a new transactional batch that does not begin with 0, if the log should know its producer. The broker may have
+    /// started on a snapshot of the database that lacks the earlier batches. A producer cannot commit after this refusal.
+    pub(super) fn check_first_batch(
+        &self,
+        log: LogId,
+        header: &BatchHeader,
+        started_at: TimestampMs,
+        now: TimestampMs,
+    ) -> Result<(), AppendError> {
+        if !header.is_transactional() || header.base_sequence.0 <= 0 || now.0 - started_at.0 > AFTER_START_MS
+        {
+            return Ok(());
+        }
+        // A producer id tells its age, and a log forgets a producer that has been idle.
+        let expiration_ms = i64::try_from(self.producer_expiration.as_millis()).unwrap_or(i64::MAX);
+        let unexpired = lowest_producer_id(TimestampMs(now.0.saturating_sub(expiration_ms)));
+        let producer = header.producer_id;
+        if (unexpired..lowest_producer_id(started_at)).contains(&producer)
+            && self.producers.epoch(log, producer).is_none()
+        {
+            return Err(AppendError::OutOfOrderSequence {
+                producer: producer.0,
+                expected: Sequence(0),
+                got: header.base_sequence,
+            });
+        }
+        Ok(())
     }
 
     pub(super) fn expire_producers(&mut self, time: &TimeJudge) {

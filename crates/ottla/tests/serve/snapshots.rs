@@ -1,0 +1,187 @@
+//! Starts on an older copy of the data directory, of which nobody has told the broker.
+
+use std::{fs, path::Path};
+
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic},
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
+    },
+};
+use ottla_records::ProducerInstance;
+use ottla_storage::gaps::SKIPPED_OFFSETS;
+use ottla_testing_internal::TestClient;
+use rustix::process::Signal;
+
+use super::{
+    check_produced,
+    copies::{GROUPS, Member},
+    create, end_offset,
+    process::{Ottla, dir},
+    restore::{commit, init, send, send_in, snapshot},
+};
+use crate::http::{registry::schema_named, web::Web};
+
+/// The last version of Produce whose partitions must be added to the transaction first.
+const ADDED: i16 = 11;
+
+/// Copies the directory so that it looks like a snapshot of the whole disk, whose files keep their birth times.
+fn disk_snapshot(dir: &Path, name: &str) {
+    snapshot(dir, name);
+    fs::remove_file(dir.join(name).join("running")).unwrap();
+}
+
+fn start(dir: &Path, data: &str) -> (Ottla, TestClient) {
+    let broker = Ottla::start(dir, &["--data", data]);
+    let client = broker.client();
+    (broker, client)
+}
+
+/// Starts the original, with two topics and a transactional producer.
+fn bank(dir: &Path) -> (Ottla, TestClient, ProducerInstance) {
+    let (broker, mut client) = start(dir, "ottla-data");
+    ["debits", "credits"].into_iter().for_each(|topic| create(&mut client, topic));
+    let producer = init(&mut client, Some("bank"));
+    (broker, client, producer)
+}
+
+fn add(client: &mut TestClient, topic: &'static str, producer: ProducerInstance) {
+    let topic = AddPartitionsToTxnTopic { name: topic.into(), partitions: vec![0], ..Default::default() };
+    let request = AddPartitionsToTxnRequest {
+        v3_and_below_transactional_id: "bank".into(),
+        v3_and_below_producer_id: producer.id.0,
+        v3_and_below_producer_epoch: producer.epoch.0,
+        v3_and_below_topics: vec![topic],
+        ..Default::default()
+    };
+    let answer = client.call(3, &request);
+    assert_eq!(
+        answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code,
+        ErrorCode::NONE
+    );
+}
+
+#[test]
+fn only_the_copy_of_a_running_broker_counts_as_restored() {
+    let dir = dir();
+    let dir = dir.path();
+    let (broker, mut client, producer) = bank(dir);
+    assert_eq!(send(&mut client, "debits", producer, 0), ErrorCode::NONE);
+    broker.kill();
+    snapshot(dir, "copy");
+    Ottla::start(dir, &[]).stop(Signal::TERM);
+    snapshot(dir, "stopped");
+    Ottla::start(dir, &[]).kill();
+    fs::rename(dir.join("ottla-data"), dir.join("crashed")).unwrap();
+
+    let (broker, mut client) = start(dir, "copy");
+    assert_eq!(commit(&mut client, producer), ErrorCode::PRODUCER_FENCED);
+    assert!(end_offset(&mut client, "debits") > SKIPPED_OFFSETS);
+    assert!(broker.stop_and_read().contains("it counts as restored"));
+    assert!(!Ottla::start(dir, &["--data=copy"]).stop_and_read().contains("it counts as restored"));
+    for data in ["stopped", "crashed"] {
+        let (_broker, mut client) = start(dir, data);
+        assert_eq!(
+            [send(&mut client, "debits", producer, 1), commit(&mut client, producer)],
+            [ErrorCode::NONE; 2]
+        );
+        assert_eq!(end_offset(&mut client, "debits"), 3, "{data}");
+    }
+}
+
+#[test]
+fn a_producer_that_is_ahead_of_a_disk_snapshot_cannot_commit() {
+    let dir = dir();
+    let dir = dir.path();
+    let (broker, _, producer) = bank(dir);
+    broker.kill();
+    ["idle-joining", "idle-adding", "idle-intact"].into_iter().for_each(|name| disk_snapshot(dir, name));
+    let (broker, mut client) = start(dir, "ottla-data");
+    assert_eq!(send(&mut client, "debits", producer, 0), ErrorCode::NONE);
+    broker.kill();
+    ["gap", "first-batch", "partition", "epoch"].into_iter().for_each(|name| disk_snapshot(dir, name));
+
+    let later = ProducerInstance::new(producer.id.0, producer.epoch.0 + 1);
+    for (data, version, topic, sender, sequence) in [
+        ("idle-joining", 12, "debits", producer, 1),
+        ("idle-adding", ADDED, "debits", producer, 1),
+        ("gap", 12, "debits", producer, 2),
+        ("first-batch", 12, "credits", producer, 1),
+        ("partition", ADDED, "credits", producer, 0),
+        ("epoch", 12, "debits", later, 0),
+    ] {
+        let (_broker, mut client) = start(dir, data);
+        if data == "idle-adding" {
+            add(&mut client, topic, producer);
+        }
+        assert_eq!(
+            send_in(version, &mut client, topic, sender, sequence),
+            ErrorCode::INVALID_PRODUCER_EPOCH,
+            "{data}"
+        );
+        assert_eq!(commit(&mut client, producer), ErrorCode::PRODUCER_FENCED, "{data}");
+    }
+    let (_broker, mut client) = start(dir, "idle-intact");
+    assert_eq!(
+        [send(&mut client, "debits", producer, 0), commit(&mut client, producer)],
+        [ErrorCode::NONE; 2]
+    );
+}
+
+#[test]
+fn a_consumer_that_is_ahead_of_a_disk_snapshot_makes_the_groups_join_again() {
+    let dir = dir();
+    let dir = dir.path();
+    let fetch = |client: &mut TestClient, fetch_offset| {
+        let partitions = vec![FetchPartition { fetch_offset, ..FetchPartition::default() }];
+        let topics = vec![FetchTopic { topic: "t".into(), partitions, ..FetchTopic::default() }];
+        client.call(10, &FetchRequest { topics, ..FetchRequest::default() }).responses[0].partitions[0]
+            .error_code
+    };
+    let (broker, mut client) = start(dir, "ottla-data");
+    create(&mut client, "t");
+    check_produced(&mut client, "t", &["kept"], 0);
+    let members = GROUPS.map(|group| Member::join(&mut client, group));
+    assert_eq!(fetch(&mut client, 5), ErrorCode::OFFSET_OUT_OF_RANGE);
+    broker.kill();
+
+    let (_broker, mut client) = start(dir, "ottla-data");
+    let client = &mut client;
+    assert_eq!(fetch(client, 1), ErrorCode::NONE);
+    assert_eq!(members.each_ref().map(|it| it.heartbeat(client)), [ErrorCode::NONE; 3]);
+    assert_eq!(fetch(client, 5), ErrorCode::OFFSET_OUT_OF_RANGE);
+    assert_eq!(members.each_ref().map(|it| it.commit(client, 5)), [ErrorCode::UNKNOWN_MEMBER_ID; 3]);
+    // That happens only once.
+    let members = GROUPS.map(|group| Member::join(client, group));
+    assert_eq!(fetch(client, 5), ErrorCode::OFFSET_OUT_OF_RANGE);
+    assert_eq!(members.each_ref().map(|it| it.commit(client, 1)), [ErrorCode::NONE; 3]);
+}
+
+#[test]
+fn a_snapshot_gives_out_no_schema_id_of_its_original() {
+    let dir = dir();
+    let dir = dir.path();
+    let open = |data: &str| Web::start(&["--data", dir.join(data).to_str().unwrap()]);
+    let register = |web: &Web, name: &str| {
+        let (_, answer) =
+            web.call("POST", &format!("/registry/subjects/{name}/versions"), &schema_named(name));
+        answer["id"].as_i64().unwrap()
+    };
+    let web = open("ottla-data");
+    let mut ids = vec![register(&web, "tip"), register(&web, "fee")];
+    assert_eq!(ids, [1, 2]);
+    web.broker.stop(Signal::TERM);
+    snapshot(dir, "stopped");
+    // This is what a snapshot from before the first schema looks like.
+    open("without-schemas").broker.kill();
+    for data in ["ottla-data", "stopped", "without-schemas"] {
+        let web = open(data);
+        let [first, second] = ["refund", "bonus"].map(|name| register(&web, name));
+        assert!(
+            second == first + 1 && !ids.contains(&first) && !ids.contains(&second),
+            "{data}: {first}, {ids:?}"
+        );
+        ids.extend([first, second]);
+    }
+}
