@@ -97,6 +97,9 @@ pub struct ServeArgs {
     /// With --restore: go back to a time such as 2026-03-01T12:00:00Z, or by an age such as 15m [default: the newest restore point]
     #[arg(long, value_name = "TIME", requires = "restore", value_parser = moment)]
     pub at: Option<TimestampMs>,
+    /// If the data directory is empty, wait until the bucket's broker has died, and replace it. An outage of the bucket then stops writes
+    #[arg(long)]
+    pub failover: bool,
     /// The data directory is a snapshot or a copy: take the precautions of a restore. Use it for one start only
     #[arg(long)]
     pub from_snapshot: bool,
@@ -128,8 +131,8 @@ pub struct ServeArgs {
 }
 
 /// The flags that do not go with `--temporary`. Those that require it name them too, because clap drops a requirement that conflicts.
-const NOT_TEMPORARY: [&str; 8] =
-    ["data", "cluster", "bucket", "bucket_key", "restore", "at", "from_snapshot", "show_config"];
+const NOT_TEMPORARY: [&str; 9] =
+    ["data", "cluster", "bucket", "bucket_key", "restore", "at", "failover", "from_snapshot", "show_config"];
 /// The value of `--mqtt` without an address. No argument can contain it.
 const NO_ADDRESS: &str = "\0";
 
@@ -162,6 +165,7 @@ impl From<ServeArgs> for Flags {
             mut set,
             restore,
             at,
+            failover,
             from_snapshot,
             insecure,
             temporary,
@@ -169,6 +173,7 @@ impl From<ServeArgs> for Flags {
         } = args;
         set.extend(insecure.then(|| "secured.data=open".into()));
         set.extend(from_snapshot.then(|| "restore.from.snapshot=true".into()));
+        set.extend(failover.then(|| "bucket.failover=true".into()));
         set.extend(restore.then(|| "bucket.restore=true".into()));
         set.extend(at.map(|time| format!("bucket.restore.at={}", time.0)));
         let (mqtt_default, registry_default) =
@@ -519,12 +524,18 @@ pub enum ClusterCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Copy the data directory of a stopped broker into an empty cluster. The directory stays unchanged.
+    /// Move a single broker into an empty cluster. Run it beside the broker, and again when that has stopped.
+    ///
+    /// Each run checks the move. With the broker's --config, it also prints the cluster's configuration. Beside a running broker,
+    /// it then copies from the continuous backup, and exits with 4. The last run copies the rest.
     Import {
         /// The data directory
         dir: PathBuf,
         #[command(flatten)]
         location: ClusterLocation,
+        /// End after the check. Exits with 4 if that finds a problem
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Move the records of a cluster from its database into a bucket. Run it while the brokers run, and again when they have stopped.
     Move {

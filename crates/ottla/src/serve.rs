@@ -6,6 +6,7 @@ use ottla_engine::{Broker, LogLevels};
 use ottla_lean::task::spawn;
 use ottla_network::runtime::block_on;
 use ottla_server::{Error, Parts, Server, config::Config};
+use ottla_storage::OptionalCall;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{
     runtime::Handle,
@@ -61,6 +62,7 @@ fn run_on_this_thread(config: Config, hooks: Hooks<'_>) -> Result<(), Error> {
 
 async fn run(config: Config, log_levels: Arc<dyn LogLevels>, hooks: Hooks<'_>) -> Result<(), Error> {
     let Hooks { before_serving, when_ready } = hooks;
+    OptionalCall::try_all();
     service::reload_at_hangup().map_err(Error::System)?;
     // A signal may follow the first answer at once. Until then, it ends the process, so that a long recovery can be interrupted.
     let ((registered, signals), runtime) = (oneshot::channel(), Handle::current());
@@ -71,7 +73,19 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>, hooks: Hooks<'_>) -
     };
     let parts =
         Parts { log_levels: Some(log_levels), before_serving: Some(Box::new(register)), ..Parts::default() };
-    let server = Server::start(config, parts).await?;
+    let server = if config.settings.bucket.fails_over {
+        // This start may wait for days, and the first process of a container ignores a signal without a handler.
+        let mut terminate = signal(SignalKind::terminate()).map_err(Error::System)?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::System)?;
+        tokio::select! {
+            biased;
+            _ = terminate.recv() => return Ok(()),
+            _ = interrupt.recv() => return Ok(()),
+            server = Server::start(config, parts) => server?,
+        }
+    } else {
+        Server::start(config, parts).await?
+    };
     let [terminate, interrupt] = signals.await.expect("a server that has started has registered the signals");
     let (mut terminate, mut interrupt) =
         (terminate.map_err(Error::System)?, interrupt.map_err(Error::System)?);

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::task::spawn_blocking;
 use ottla_storage::{
     Disk, Objects, bucket_folder,
     conditions::{Case, Conditions},
@@ -114,7 +115,7 @@ pub fn connect(config: &Config) -> Result<Option<Bucket>, Error> {
 }
 
 /// Opens the data directory, after a restore if the configuration asks for one. `authenticates` tells whether any listener does.
-pub(crate) fn open(
+pub(crate) async fn open(
     config: &mut Config,
     bucket: Bucket,
     authenticates: bool,
@@ -129,6 +130,14 @@ pub(crate) fn open(
             config.data.display()
         ));
     }
+    let super_users = config.settings.super_users.iter().filter_map(|it| it.strip_prefix("User:"));
+    let restore = RestoreOptions {
+        target: settings.restore_at.map_or(Target::Newest, Target::At),
+        progress: Progress::default(),
+        approve: Some(Arc::new(secured_data::approval(config, authenticates))),
+        warn: None,
+        super_users: super_users.map(String::from).collect(),
+    };
     // A pipe cannot be read again.
     let key_file = settings.key_file.as_ref().map(PathBuf::from).filter(|path| path.is_file());
     let copy = CopyOptions {
@@ -140,23 +149,29 @@ pub(crate) fn open(
         is_key_off: settings.is_key_off,
         key_file: key_file
             .map(|path| Arc::new(UsedKeyFile { path, ids: config.bucket_key_ids().to_vec() }) as _),
+        failover: settings.fails_over.then(|| restore.clone()),
         ..CopyOptions::default()
     };
-    let open =
-        |restore| ottla_storage_bucket::open(environment, &config.data, options, bucket, &copy, restore);
-    Ok(if settings.restores {
-        let super_users = config.settings.super_users.iter().filter_map(|it| it.strip_prefix("User:"));
-        let restore = RestoreOptions {
-            target: settings.restore_at.map_or(Target::Newest, Target::At),
-            progress: Progress::default(),
-            approve: Some(Arc::new(secured_data::approval(config, authenticates))),
-            warn: None,
-            super_users: super_users.map(String::from).collect(),
-        };
-        log_during(&restore.progress.clone(), || open(Some(restore)))?
-    } else {
-        open(None)?
-    })
+    let progress = restore.progress.clone();
+    let restore = settings.restores.then_some(restore);
+    let (dir, options, own_bucket) = (config.data.clone(), options.clone(), bucket.clone());
+    let open = move || ottla_storage_bucket::open(environment, &dir, &options, own_bucket, &copy, restore);
+    if !settings.fails_over {
+        return Ok(if settings.restores { log_during(&progress, open)? } else { open()? });
+    }
+    // The wait may never end, so the caller must be able to give it up.
+    let mut waiting = CancelOnDrop(Some(bucket));
+    let opened = spawn_blocking(move || log_during(&progress, open)).await;
+    waiting.0 = None;
+    Ok(opened.map_err(|error| Error::System(error.into()))??)
+}
+
+struct CancelOnDrop(Option<Bucket>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.iter().for_each(Bucket::cancel);
+    }
 }
 
 /// Whether a start has failed because the data directory has lost its bucket, and can take it back.

@@ -1,6 +1,9 @@
 //! The parts of a server that a program or a test can supply, in place of those that the configuration describes.
 
-use std::{net::TcpListener, sync::Arc};
+use std::{
+    net::{SocketAddr, TcpListener},
+    sync::Arc,
+};
 
 use ottla_engine::LogLevels;
 use ottla_kafka::Patience;
@@ -42,16 +45,62 @@ pub struct Listeners {
     pub mqtt: Vec<(ottla_mqtt::Listener, MqttAddress)>,
 }
 
-impl Listeners {
-    /// Binds the configured addresses, and starts the tasks that renew their certificates.
-    pub(crate) fn bind(
+/// The listeners before the storage is open.
+pub(crate) enum EarlyListeners {
+    Bound(Listeners),
+    /// With `bucket.failover`, the start may wait for days. Clients and load balancers must pass over it meanwhile.
+    Unbound(Vec<Secured>),
+}
+
+impl EarlyListeners {
+    /// Binds the configured addresses unless the start may wait, and starts the tasks that renew their certificates.
+    pub(crate) fn of(
         config: &Config,
         clock: &Arc<dyn Clock>,
         conditions: &Conditions,
     ) -> Result<Self, Error> {
-        let secured = listener_security::secure_all(config, clock, conditions)?;
+        let unbound = Self::Unbound(listener_security::secure_all(config, clock, conditions)?);
+        if config.settings.bucket.fails_over {
+            Ok(unbound)
+        } else {
+            unbound.bind(config, conditions).map(Self::Bound)
+        }
+    }
+
+    pub(crate) fn kafka(&self, config: &Config) -> Result<Vec<(SocketAddr, Secured)>, Error> {
+        match self {
+            Self::Bound(listeners) => listeners.kafka_addresses(),
+            Self::Unbound(secured) => {
+                Ok(config.listeners.iter().map(|it| it.address).zip(secured.clone()).collect())
+            }
+        }
+    }
+
+    /// Whether any listener of MQTT authenticates.
+    pub(crate) fn mqtt_authenticates(&self, config: &Config) -> Result<bool, Error> {
+        match self {
+            Self::Bound(listeners) => Ok(listeners.mqtt.iter().any(|it| it.1.authenticates)),
+            Self::Unbound(_) => config.mqtt.listeners.iter().try_fold(false, |any, wanted| {
+                Ok(wanted.authenticates(&listener_security::own_settings(config, wanted)?) || any)
+            }),
+        }
+    }
+
+    pub(crate) fn bind(self, config: &Config, conditions: &Conditions) -> Result<Listeners, Error> {
+        let secured = match self {
+            Self::Bound(listeners) => return Ok(listeners),
+            Self::Unbound(secured) => secured,
+        };
         let bound = listen::listen(&config.listeners)?.into_iter();
         let kafka = bound.map(|(index, socket)| (socket, secured[index].clone())).collect();
-        Ok(Self { kafka, mqtt: mqtt::bind(config, conditions)? })
+        Ok(Listeners { kafka, mqtt: mqtt::bind(config, conditions)? })
+    }
+}
+
+impl Listeners {
+    pub(crate) fn kafka_addresses(&self) -> Result<Vec<(SocketAddr, Secured)>, Error> {
+        let described =
+            |(socket, secured): &(TcpListener, Secured)| Ok((socket.local_addr()?, secured.clone()));
+        self.kafka.iter().map(described).collect::<Result<_, _>>().map_err(Error::System)
     }
 }

@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, num::NonZeroUsize, sync::Arc};
 use ottla_engine::settings::Durability;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Node, Random, Storage};
-use ottla_storage_bucket::{Bucket, Copier};
+use ottla_storage_bucket::{Bucket, Copier, moved};
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_storage_sim::SimHost;
 
@@ -102,6 +102,7 @@ impl Wanted {
                 Opened { storage: Box::new(storage), kept, files: 0, thread: None, copier: None }
             }
             Self::Directory { bucket, authenticates } => {
+                moved::refuse_directory(&config.data)?;
                 restored::adopt_snapshot(config, &*clock)?;
                 let unusable =
                     |error| Error::Data { dir: config.data.clone(), error }.in_directory(&config.data);
@@ -115,6 +116,7 @@ impl Wanted {
                 let environment = Environment { disk: disk.clone(), clock, random, faults };
                 let opened = match bucket {
                     Some(bucket) => bucket::open(config, bucket, authenticates, environment, &options)
+                        .await
                         .map(|(storage, copier)| (storage, Some(copier))),
                     None => LocalStorage::open(environment, &config.data, &options)
                         .map(|storage| (storage, None))

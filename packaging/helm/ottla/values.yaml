@@ -44,6 +44,9 @@ backup:
   variablesSecret: { name: "" }
   instanceRole: false
 
+# Whether a single broker runs without a volume, and each new pod restores the backup. It requests volume.size of its node's disk.
+failover: false
+
 cluster:
   enabled: false
   brokers: 3

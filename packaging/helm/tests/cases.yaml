@@ -90,6 +90,9 @@ backup:
     settings: { bucket.restore: true }
   settings: { bucket.url: "gs://backups/a", bucket.restore: true, cluster.bucket: null }
   variables: { GOOGLE_APPLICATION_CREDENTIALS: /secrets/google/key.json }
+failover:
+  values: { failover: true, backup: { url: "s3://backups/a" }, tlsSecret: { name: tls }, allowClearText: true, mqtt: { enabled: true } }
+  settings: { bucket.url: "s3://backups/a", bucket.failover: true, node.id: 0, advertise: "INTERNAL://ottla.123.svc:9092" }
 proxy:
   values: { cluster: { enabled: true, database: *database }, mqtt: { enabled: true } }
   settings: { mqtt.listen: "PLAINTEXT://:1883" }

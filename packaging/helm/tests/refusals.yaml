@@ -13,6 +13,10 @@ has a password: { cluster: { enabled: true, database: { url: "postgres://a:b@db/
 uses no volume: { cluster: &cluster { enabled: true, database: { url: "postgres://a@db:5432/c" } }, volume: { existingClaim: a } }
 cluster.bucket.url is missing: { cluster: { <<: *cluster, bucket: { variablesSecret: { name: a } } } }
 backup is for a single broker: { cluster: *cluster, backup: { url: "s3://a" } }
+single broker with backup.url: { failover: true }
+on the node's disk: { failover: true, backup: { url: "s3://a" }, volume: { existingClaim: a } }
+each pod has another name: { failover: true, backup: { url: "s3://a" }, advertise: pod }
+derives it from failover: { settings: { bucket.failover: true } }
 backup.url is missing: { backup: { variablesSecret: { name: a } } }
 region needs: { cluster: { <<: *cluster, bucket: { url: "gs://a", region: b } } }
 needs cluster.bucket.account: { cluster: { <<: *cluster, bucket: { url: "az://a" } } }

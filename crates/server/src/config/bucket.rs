@@ -3,12 +3,16 @@
 use ottla_engine::settings::{Value, variables::name_for};
 use ottla_storage::bucket_folder;
 
-use super::{Config, ConfigError, Host, Layer, Place, cluster};
+use super::{
+    Config, ConfigError, Host, Layer, Place, cluster,
+    layer::{last_value, remove},
+};
 
 /// The setting with the bucket's URL.
 pub(crate) const URL: &str = "bucket.url";
 /// The setting with the path of the key file.
 pub(crate) const KEY_FILE: &str = "bucket.key.location";
+const FAILOVER: &str = "bucket.failover";
 const RESTORE: &str = "bucket.restore";
 pub(crate) const FROM_SNAPSHOT: &str = "restore.from.snapshot";
 const NO_SECRET: &str = "the URL cannot have a user, a password or parameters. Write it as s3://BUCKET/PREFIX, \
@@ -16,13 +20,30 @@ const NO_SECRET: &str = "the URL cannot have a user, a password or parameters. W
 
 /// `--bucket` names a cluster's bucket if there is a database. Otherwise it sets [`URL`].
 pub(super) fn assign_flag(layers: &mut [Layer]) {
-    let database = layers.iter().flat_map(|it| &it.settings).rfind(|(name, _)| *name == cluster::DATABASE);
-    if database.is_none_or(|(_, url)| url.value.trim().is_empty()) {
+    if last_value(layers, cluster::DATABASE).is_none() {
         for (name, given) in layers.iter_mut().flat_map(|it| &mut it.settings) {
             if given.place == Place::Flag("--bucket") {
                 *name = URL;
             }
         }
+    }
+}
+
+/// Lets a cluster start with the configuration of the single broker that it has replaced: removes the settings of the backup.
+///
+/// They stay if the URL could be meant for the cluster's records, so that [`check`] refuses them.
+pub(super) fn set_backup_aside(layers: &mut [Layer]) {
+    let Some(url) = last_value(layers, cluster::DATABASE).and(last_value(layers, URL)) else { return };
+    let has_bucket = last_value(layers, cluster::BUCKET).is_some();
+    if has_bucket || bucket_folder(url).is_some() {
+        let removed = remove(layers, |name, place| match name {
+            KEY_FILE => !has_bucket && !matches!(place, Place::Flag(_)),
+            _ => [URL, FAILOVER].contains(&name),
+        });
+        let note = |(name, place)| {
+            format!("{place}: {name} has no effect, because a cluster has no continuous backup")
+        };
+        layers[0].notes.extend(removed.into_iter().map(note));
     }
 }
 
@@ -44,6 +65,18 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         (
             FROM_SNAPSHOT,
             "--from-snapshot uses the data directory, and --restore the bucket: leave out one of them",
+        )
+    } else if bucket.fails_over && is_cluster {
+        (
+            FAILOVER,
+            "--failover is for a single broker; the brokers of a cluster replace each other without it",
+        )
+    } else if bucket.fails_over && bucket.url.is_none() {
+        (FAILOVER, "a failover needs the bucket: add --bucket URL")
+    } else if bucket.fails_over && bucket.is_unfenced {
+        (
+            FAILOVER,
+            "a failover needs conditional writes, or two machines could both take over: remove bucket.unfenced",
         )
     } else if bucket.restores && bucket.url.is_none() {
         (RESTORE, "a restore needs the bucket: add --bucket URL")

@@ -7,10 +7,11 @@ pub(crate) const FREE_PORT: &str = "127.0.0.1:0";
 /// The most brokers in one process.
 const BROKERS_MAX: usize = 32;
 /// The settings that name the database or the bucket of a real broker, or restore from it.
-const STORAGE: [&str; 6] = [
+const STORAGE: [&str; 7] = [
     "cluster.database",
     "cluster.bucket",
     "bucket.url",
+    "bucket.failover",
     "bucket.restore",
     "bucket.restore.at",
     "restore.from.snapshot",

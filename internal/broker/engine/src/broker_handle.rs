@@ -29,7 +29,8 @@ impl BrokerHandle {
         let (appender, deliveries) = broker.storage().appender();
         let (pinger, pings) = mpsc::channel(1);
         broker.threads.lock().push(pinger);
-        let (watcher, advances) = Watcher::new(appender.number(), deliveries, pings);
+        let storage = Arc::downgrade(&broker.env().storage);
+        let (watcher, advances) = Watcher::new(storage, appender.number(), deliveries, pings);
         let appender = BatchAppender::new(broker.writer().clone(), appender);
         (Self { broker, appender, watcher, turn: Mutex::default() }, advances)
     }

@@ -81,6 +81,11 @@ impl Env {
         self.storage.backup()
     }
 
+    /// See [`Storage::lacks_lease`].
+    pub fn lacks_lease(&self) -> bool {
+        self.storage.lacks_lease()
+    }
+
     /// The damage that the storage knows of. `None` if it does not look for any.
     pub fn damage(&self) -> Option<DamageReport> {
         self.storage.damage()

@@ -8,12 +8,12 @@ use std::{
     cell::{Cell, RefCell},
     collections::{HashMap, hash_map::Entry},
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use ottla_lean::task::spawn;
 use ottla_records::LogId;
-use ottla_storage::{DeliveryReceiver, Log};
+use ottla_storage::{AppendError, DeliveryReceiver, Log, Storage};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 type Waiters = Rc<RefCell<HashMap<LogId, WatchedLog>>>;
@@ -44,12 +44,13 @@ pub struct Watcher {
 
 impl Watcher {
     pub(crate) fn new(
+        storage: Weak<dyn Storage>,
         appender: usize,
         deliveries: DeliveryReceiver,
         pings: mpsc::Receiver<oneshot::Sender<()>>,
     ) -> (Self, Advances) {
         let waiters = Waiters::default();
-        (Self { waiters: waiters.clone(), appender }, Advances { deliveries, pings, waiters })
+        (Self { waiters: waiters.clone(), appender }, Advances { storage, deliveries, pings, waiters })
     }
 
     /// Watches logs: [`Watch::advanced`] returns once any of them has advanced since this call. So that no
@@ -122,6 +123,7 @@ impl Drop for Watch {
 
 /// Receives the results of commits for one thread.
 pub struct Advances {
+    storage: Weak<dyn Storage>,
     deliveries: DeliveryReceiver,
     pings: mpsc::Receiver<oneshot::Sender<()>>,
     waiters: Waiters,
@@ -136,7 +138,10 @@ impl Advances {
             }
         });
         while let Some(delivery) = self.deliveries.recv().await {
+            // The lease may have ended since the batches were accepted. They stay in their logs, so the outcome is unknown.
+            let lacks_lease = self.storage.upgrade().is_some_and(|storage| storage.lacks_lease());
             for (ticket, answer) in delivery.answers {
+                let answer = if lacks_lease { answer.and(Err(AppendError::Moved)) } else { answer };
                 // The receiver is gone if the connection was closed.
                 let _ = ticket.send(answer);
             }

@@ -27,6 +27,8 @@ pub struct BucketSettings {
     pub uses_instance_role: bool,
     /// `bucket.unfenced`.
     pub is_unfenced: bool,
+    /// `bucket.failover`.
+    pub fails_over: bool,
     /// `bucket.restore`.
     pub restores: bool,
     /// `bucket.restore.at`.
@@ -48,6 +50,7 @@ impl BucketSettings {
             stop_limit: millis("bucket.stop.timeout.ms"),
             uses_instance_role: values.boolean("bucket.instance.role"),
             is_unfenced: values.boolean("bucket.unfenced"),
+            fails_over: values.boolean("bucket.failover"),
             restores: values.boolean("bucket.restore"),
             restore_at: values
                 .value("bucket.restore.at")

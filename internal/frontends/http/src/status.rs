@@ -49,9 +49,11 @@ pub(crate) async fn check_network(services: &Services) -> Result<(), Error> {
     Err(Error::unavailable(format!("a network thread {fault}")))
 }
 
-/// Checks that a broker of a cluster is in touch with it.
+/// Checks that a broker of a cluster is in touch with it, and that a single broker does not lack its lease.
 pub(crate) fn check_cluster(services: &Services) -> Result<(), Error> {
-    if services.broker().ownership().is_in_touch() {
+    if services.broker().env().lacks_lease() {
+        Err(Error::unavailable("the broker cannot renew its lease in the bucket"))
+    } else if services.broker().ownership().is_in_touch() {
         Ok(())
     } else {
         Err(Error::unavailable("the broker is out of touch with its cluster"))

@@ -1,36 +1,24 @@
 //! Opens a data directory together with its bucket.
 
-use std::{io, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use ottla_storage_files::wal::WalError;
 use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RecoveryError, StateError};
-use thiserror::Error;
 
 use crate::{
-    bucket::Bucket,
+    bucket::{Bucket, BucketError},
     claims::{self, Claim, ClaimError},
     copier::{Copier, CopyOptions},
+    failover::Failover,
     folder_space,
-    restore::{self, RestoreError, RestoreOptions},
+    open_error::OpenError,
+    restore::{self, RestoreOptions},
     source::remote_options,
     was_encrypted,
 };
 
-#[derive(Debug, Error)]
-pub enum OpenError {
-    #[error(transparent)]
-    Claim(#[from] ClaimError),
-    #[error(transparent)]
-    Restore(#[from] RestoreError),
-    #[error(transparent)]
-    Local(#[from] LocalStorageError),
-    #[error("cannot use the list of uploaded files: {0}")]
-    Catalog(io::Error),
-    #[error("cannot start the continuous backup: {0}")]
-    Thread(io::Error),
-}
-
 /// Opens the storage, and starts to copy it. With `restore`, an empty directory first takes the bucket over.
+/// With [`CopyOptions::failover`], this waits until the broker may serve, or until `bucket` is cancelled.
 ///
 /// Closing the storage takes a last cut. If another broker takes the bucket over, the fault handler of `environment` is called.
 pub fn open(
@@ -43,24 +31,36 @@ pub fn open(
 ) -> Result<(LocalStorage, Arc<Copier>), OpenError> {
     // The end of the storage must not cancel the caller's other handles.
     let bucket = bucket.child();
-    let mut has_bucket = claims::bucket_of(&*environment.disk, dir)?.is_some();
-    if let Some(restore) = restore.filter(|_| !has_bucket) {
+    let has_bucket = || claims::bucket_of(&*environment.disk, dir).map(|url| url.is_some());
+    if let Some(restore) = restore
+        && !has_bucket()?
+    {
         restore::take_over(&environment, dir, options, &bucket, &restore)?;
-        has_bucket = true;
     }
-    claims::take_back_if_asked(&environment, dir, &bucket)?;
-    claims::check(&*environment.disk, dir, &bucket)?;
+    let failover = Failover::new(&environment, dir, &bucket);
+    let mut lease = match &copy.failover {
+        Some(restore) => failover.claim(options, restore, copy.interval)?,
+        None => {
+            claims::take_back_if_asked(&environment, dir, &bucket)?;
+            claims::check(&*environment.disk, dir, &bucket)?;
+            None
+        }
+    };
+    let has_bucket = has_bucket()?;
     let mut storage =
         LocalStorage::open_with_bucket(environment.clone(), dir, options, Some(remote_options(&bucket)))
             .inspect_err(|error| advise_restore(error, has_bucket.then_some(&bucket)))?;
-    // Only the first start waits for its claim, so that a wrong URL or a missing permission shows at once.
+    // Without a lease, only the first start waits for its claim, so that a wrong URL or a missing permission shows at once.
     let claim = if has_bucket {
-        None
+        lease.as_ref().map(|lease| lease.claim.clone())
     } else {
         was_encrypted::begin_backup(&storage, &bucket, copy.is_key_off)?;
         forget_other_bucket(&storage)?;
-        Some(Claim::take(&environment, dir, &bucket)?)
+        let claim = Arc::new(Claim::take(&environment, dir, &bucket)?);
+        lease = copy.failover.as_ref().map(|_| failover.start_lease(&claim)).transpose()?;
+        Some(claim)
     };
+    lease.iter().try_for_each(|lease| failover.wait_for(lease))?;
     folder_space::watch(
         &bucket,
         environment.disk.clone(),
@@ -68,8 +68,14 @@ pub fn open(
         storage.logs().conditions().clone(),
         copy.interval,
     );
-    let copier =
-        Copier::start(&mut storage, (environment, dir), bucket, claim, copy).map_err(OpenError::Thread)?;
+    let copier = Copier::start(&mut storage, (environment.clone(), dir), bucket.clone(), claim, lease, copy)
+        .map_err(OpenError::Thread)?;
+    if copy.failover.is_some() {
+        failover.end_first_boot(&|| {
+            was_encrypted::begin_backup(&storage, &bucket, copy.is_key_off)?;
+            Ok(copier.cut_now().map(drop).map_err(|why| BucketError::Unavailable(why.into()))?)
+        })?;
+    }
     Ok((storage, copier))
 }
 

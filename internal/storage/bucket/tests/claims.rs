@@ -282,7 +282,7 @@ fn a_broker_that_loses_its_bucket_says_so_and_keeps_its_records() {
 }
 
 /// Copies the disk of an idle broker.
-fn clone_of(machine: &Machine) -> Machine {
+pub fn clone_of(machine: &Machine) -> Machine {
     fn copy(from: &Path, to: &Path) {
         if !from.is_dir() {
             fs::copy(from, to).unwrap();

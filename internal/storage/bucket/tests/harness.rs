@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 /// A data directory, and the options of its next start. By default, it cuts only on request.
+#[derive(Clone)]
 pub struct Machine {
     pub dir: Arc<TempDir>,
     pub disk: Arc<dyn Disk>,

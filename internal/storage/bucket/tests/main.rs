@@ -7,6 +7,7 @@ mod copier;
 mod deletions;
 mod encryption;
 mod erasure;
+mod failover;
 mod harness;
 mod healing;
 mod history;

@@ -13,7 +13,7 @@ use crate::{
     ignored, listeners, nodes,
     peers::Peers,
     ports::HealthPorts,
-    redpanda, scram, security, server_file,
+    scram, security, server_file,
     settings::{Settings, given, is_in_cluster},
     sources::{self, Entry},
     stored::Stored,
@@ -80,7 +80,7 @@ pub fn prepare(container: &Container, entry: Entry<'_>, findings: &mut Findings)
     config.configured_users = users;
     let ports = HealthPorts {
         controllers: listeners::controller_ports(&settings),
-        redpanda_admin: matches!(entry, Entry::Redpanda(_)).then_some(redpanda::ADMIN_PORT),
+        is_redpanda: matches!(entry, Entry::Redpanda(_)),
     };
     let zookeeper = nodes::zookeeper(container, &settings).filter(|_| !is_in_cluster(container, &settings));
     let peers = zookeeper.map(|zookeeper| {
@@ -160,8 +160,9 @@ fn check(container: &Container, entry: Entry<'_>, findings: &mut Findings) -> Ch
 
 /// `None` if the data is in a cluster, or will come from a bucket.
 fn stored(container: &Container, settings: &Settings, data: &Data) -> Option<Stored> {
-    let restore = given(container, settings, "bucket.restore");
-    let restores = data.is_new && restore.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let is_on =
+        |name| given(container, settings, name).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    let restores = data.is_new && (is_on("bucket.restore") || is_on("bucket.failover"));
     (!is_in_cluster(container, settings) && !restores)
         .then(|| Stored { dir: container.locate(&data.dir), is_new: data.is_new })
 }

@@ -21,6 +21,7 @@
   {{- /* HTTP is as open as the Kafka port, unless `settings` says otherwise. */ -}}
   {{- $_ := set $all "http.security" (get (dict "SASL_SSL" "tls" "SASL_PLAINTEXT" "password") $protocol | default "none") -}}
   {{- if and .Values.http.requireTls (eq $protocol "SSL") }}{{ $_ := set $all "http.security" "encrypted" }}{{ end -}}
+  {{- if .Values.failover }}{{ $_ := set $all "bucket.failover" true }}{{ end -}}
   {{- if .Values.registry.enabled }}{{ $_ := set $all "registry.listen" ":8081" }}{{ end -}}
   {{- if .Values.mqtt.enabled }}{{ $_ := set $all "mqtt.listen" (print $protocol "://:" (include "ottla.mqttPort" .)) }}{{ end -}}
   {{- with .Values.tlsSecret.name -}}

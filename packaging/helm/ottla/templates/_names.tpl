@@ -11,7 +11,7 @@
 {{/* Kubernetes replaces $(POD_NAME). */}}
 {{- define "ottla.advertisedHost" -}}
   {{- $default := or .Values.cluster.enabled .Values.tlsSecret.name | empty | ternary "service" "pod" -}}
-  {{- if eq (.Values.advertise | default $default) "pod" -}}
+  {{- if and (eq (.Values.advertise | default $default) "pod") (not .Values.failover) -}}
     $(POD_NAME).{{ include "ottla.podDomain" . }}
   {{- else if .Values.cluster.enabled -}}
     {{- fail "advertise: each broker of a cluster needs its own name, so remove this value" -}}

@@ -4,7 +4,15 @@
 automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- $fields := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if .Values.failover }}
+{{- /* By default, a pod stays on a dead node for five minutes. */}}
+{{- range list "not-ready" "unreachable" }}
+{{- $toleration := dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 10 }}
+{{- $_ := set $fields "tolerations" (append ($fields.tolerations | default list) $toleration) }}
+{{- end }}
+{{- end }}
+{{- range $field, $value := $fields }}
 {{- if $value }}
 {{ dict $field $value | toYaml }}
 {{- end }}

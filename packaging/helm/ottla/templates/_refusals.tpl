@@ -12,6 +12,7 @@
     {{- fail "serviceAccount.annotations cannot change the account in serviceAccount.existingName" -}}
   {{- end -}}
   {{- include "ottla.storageRefusals" .Values -}}
+  {{- if .Values.failover }}{{ include "ottla.failoverRefusals" .Values }}{{ end -}}
   {{- include "ottla.bucketRefusals" (list "cluster.bucket" .Values.cluster.bucket) -}}
   {{- with .Values.backup }}{{ include "ottla.bucketRefusals" (list "backup" .) }}{{ end -}}
   {{- include "ottla.listenerRefusals" .Values -}}
@@ -56,6 +57,16 @@
     {{- if regexMatch "://[^:@/]*:[^?]*@|[?&]password=" . -}}
       {{- fail "cluster.database.url has a password; use cluster.database.passwordSecret or cluster.database.urlSecret" -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- define "ottla.failoverRefusals" -}}
+  {{- if not (.backup).url -}}
+    {{- fail "failover is for a single broker with backup.url" -}}
+  {{- else if or .volume.existingClaim .volume.storageClass -}}
+    {{- fail "failover keeps the data on the node's disk; remove volume.existingClaim and volume.storageClass" -}}
+  {{- else if eq (.advertise | default "") "pod" -}}
+    {{- fail "advertise: with failover, each pod has another name, so remove this value" -}}
   {{- end -}}
 {{- end -}}
 
@@ -108,6 +119,7 @@
     "admin.password" "adminPasswordSecret"
     "advertise|advertised.listeners|listen|listeners" "external.host"
     "broker.rack" "the pod's label topology.kubernetes.io/zone"
+    "bucket.failover" "failover"
     "bucket.url|bucket.instance.role" "backup"
     "cluster.bucket|cluster.bucket.instance.role" "cluster.bucket"
     "cluster.database" "cluster.database"

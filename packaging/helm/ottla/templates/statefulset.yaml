@@ -6,13 +6,18 @@
 {{- $secrets = concat $secrets (.Values.mountedSecrets | default list) | compact | uniq -}}
 {{- $checksum := dict "checksum/config" (include "ottla.file" . | sha256sum) -}}
 apiVersion: apps/v1
-kind: StatefulSet
+kind: {{ if .Values.failover }}Deployment{{ else }}StatefulSet{{ end }}
 metadata: {{- include "ottla.metadata" (list . "") | nindent 2 }}
 spec:
   replicas: {{ include "ottla.brokers" . }}
+  {{- if .Values.failover }}
+  # A StatefulSet would not replace the pod of a dead node. A new pod becomes ready only after the old one has stopped.
+  strategy: { type: Recreate }
+  {{- else }}
   serviceName: {{ $name }}-headless
   # Brokers do not depend on each other. Updates still replace one at a time.
   podManagementPolicy: Parallel
+  {{- end }}
   {{- if $cluster.enabled }}
   # Resolvers must forget a broker's old address before the next broker stops.
   minReadySeconds: 30
@@ -21,7 +26,7 @@ spec:
     matchLabels: {{- include "ottla.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "ottla.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      labels: {{- merge (include (.Values.failover | empty | ternary "ottla.selector" "ottla.serviceSelector") . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations: {{- merge $checksum (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
       {{- include "ottla.pod" . | nindent 6 }}
@@ -62,9 +67,13 @@ spec:
               {{- with $cpu }}
               cpu: {{ quote . }}
               {{- end }}
+              {{- if and $.Values.failover (eq $kind "requests") }}
+              ephemeral-storage: {{ quote $.Values.volume.size }}
+              {{- end }}
             {{- end }}
           startupProbe:
-            httpGet: { path: /readyz, port: http }
+            {{- /* With failover, a pod may wait for another broker, or for the bucket, for any time. */}}
+            httpGet: { path: {{ if .Values.failover }}/healthz{{ else }}/readyz{{ end }}, port: http }
             periodSeconds: 2
             timeoutSeconds: 10
             failureThreshold: {{ div .Values.startupSeconds 2 }}
@@ -93,6 +102,10 @@ spec:
         # The broker limits its files by the free space. It cannot see a sizeLimit, which would evict the pod.
         - name: tmp
           emptyDir: {}
+        {{- if .Values.failover }}
+        - name: data
+          emptyDir: {}
+        {{- end }}
         {{- with .Values.volume.existingClaim }}
         - name: data
           persistentVolumeClaim: { claimName: {{ quote . }} }
@@ -101,7 +114,7 @@ spec:
         - name: secret-{{ $index }}
           secret: { secretName: {{ quote $secret }}, defaultMode: 288 }  # r--r-----
         {{- end }}
-  {{- if not (or $cluster.enabled .Values.volume.existingClaim) }}
+  {{- if not (or $cluster.enabled .Values.failover .Values.volume.existingClaim) }}
   # The claim is no object of the release, so `helm uninstall` leaves it.
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
   volumeClaimTemplates:

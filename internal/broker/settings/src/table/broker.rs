@@ -569,6 +569,10 @@ pub static BROKER: &[Setting] = &[
     Setting::new("alert.name", Kind::String, None).doc("The name of this server or cluster in alerts. The default is the host's name."),
     Setting::new("alert.url", Kind::Password, None)
         .doc("The URL to which the broker posts an [alert](../run/alerts.md) when a condition begins or ends."),
+    broker("bucket.failover", Kind::Boolean, "false").doc(
+        "Whether a single broker with an empty data directory [replaces](../run/failover.md) the owner of its bucket when that has \
+         died. The broker then refuses records after 20 s without its bucket. `--failover` sets it too.",
+    ),
     broker("bucket.history.ms", Kind::Long, "86400000").valid(Valid::AtLeast(0))
         .doc("How far a restore can [go back](../run/backup.md#go-back-in-time). The bucket keeps deleted records for this long, plus [up to 42 hours](../run/backup.md#deleted-records)."),
     broker("bucket.instance.role", Kind::Boolean, "false")
@@ -617,8 +621,8 @@ pub static BROKER: &[Setting] = &[
         .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`, `gs://…` or `az://…`. `--bucket` sets it too. Without it, the database keeps the records, and [three defaults differ](../run/postgres-alone.md#settings)."),
     broker("cluster.bucket.instance.role", Kind::Boolean, "false")
         .doc("Whether the broker gets its credentials for the bucket from the metadata service of its machine in AWS, Google Cloud or Azure."),
-    Setting::new("cluster.bucket.takeover", Kind::String, None)
-        .doc("The code with which a broker on a [restored or moved database](../run/cluster.md#back-up-and-restore) takes over the bucket. A refused broker prints it, and so does the condition `takeover-unconfirmed`. Each code works once."),
+    Setting::new("cluster.bucket.takeover", Kind::String, None).dynamic()
+        .doc("The code with which a broker on a [restored or moved database](../run/cluster.md#back-up-and-restore) takes over the bucket. A refused broker prints it, and needs it at its start. The condition `takeover-unconfirmed` names one too, which needs no restart. Each code works once."),
     Setting::new("cluster.database", Kind::Password, None).doc(
         "The database of a [cluster](../run/cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
          data directory. `--cluster` sets it too.",
@@ -630,6 +634,10 @@ pub static BROKER: &[Setting] = &[
     broker("cluster.inline.bytes.per.second", Kind::Size, "33554432").valid(Valid::AtLeast(0)).doc(
         "The most bytes of small batches that a broker writes into the database each second. They are acknowledged \
          sooner than those that go to the bucket. The broker writes less while commits are slow.",
+    ),
+    broker("cluster.unclean.failover.enable", Kind::Boolean, "false").doc(
+        "Lets a broker start although `cluster.database` has several hosts, and Postgres has no [synchronous standby](../run/cluster.md#the-database). \
+         A failover can then lose acknowledged records.",
     ),
     broker("cluster.upload.interval.ms", Kind::Long, "250").valid(Valid::AtLeast(1)).doc(
         "How long a broker gathers batches for one object. A shorter time lowers the latency, and costs more requests.",

@@ -50,7 +50,7 @@ const SEQUELS: [(&[&str], Sequel, &[&str]); 12] = [
 ];
 
 /// A broker that has restarted finds these faults again by itself. It finds the others only when the same work fails again.
-const FOUND_AFTER_START: [&str; 38] = [
+const FOUND_AFTER_START: [&str; 39] = [
     "acl-denies-all",
     "acl-never-matches",
     "backlog-fills-disk",
@@ -74,6 +74,7 @@ const FOUND_AFTER_START: [&str; 38] = [
     "http-not-listening",
     "ignored-settings",
     "inodes-low",
+    "lease-expired",
     "listeners-differ",
     "network-thread-stuck",
     "out-of-touch",

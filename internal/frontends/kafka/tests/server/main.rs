@@ -39,6 +39,7 @@ mod heartbeat;
 mod init_producer_id;
 mod join_group;
 mod large_fetches;
+mod lease;
 mod leave_group;
 mod list_groups;
 mod list_offsets;

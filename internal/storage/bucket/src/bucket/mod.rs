@@ -295,6 +295,15 @@ impl Bucket {
         })
     }
 
+    /// Lets this time pass. Like a call, it fails as soon as the handle is cancelled.
+    pub fn pause(&self, time: Duration) -> Result<(), BucketError> {
+        let pause = self.start(|_| async move {
+            sleep(time).await;
+            Ok(())
+        });
+        pause.wait()
+    }
+
     /// Runs a task on the bucket's thread.
     pub(crate) fn run_until_cancelled(&self, task: BoxFuture<()>) {
         let cancellation = self.cancellation.clone();

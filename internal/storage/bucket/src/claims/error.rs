@@ -24,7 +24,7 @@ pub enum ClaimError {
     )]
     InUse { url: String },
     #[error(
-        "another broker has taken over {url}, with --restore or from a clone of this disk. This data directory is intact, \
+        "another broker has taken over {url}, with --restore, with --failover or from a clone of this disk. This data directory is intact, \
          and may have records that the other broker lacks. If that broker is only a test, stop it now, because it can delete \
          the backup and the tiered records. {TAKE_BACK}. {KEEP_BUCKETS_DATA}"
     )]
@@ -73,6 +73,13 @@ pub enum ClaimError {
     WasEncrypted { url: String },
     #[error("{url} and the data directory must not be inside each other. Use a folder on another disk")]
     Nested { url: String },
+    #[error(
+        "the backup's folder is missing or empty, so its disk may not be mounted. If this is a new backup, create the directory {}",
+        mark.display()
+    )]
+    UnmarkedFolder { mark: PathBuf },
+    #[error("cannot start the heartbeats: {0}")]
+    Thread(io::Error),
     #[error("this data directory has lost its data, and has a backup in {url}. {KEEP_BUCKETS_DATA}")]
     NoData { url: String },
     #[error(

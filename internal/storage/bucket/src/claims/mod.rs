@@ -37,7 +37,9 @@ pub use self::{
 use self::{folder::refuse_nested, note::Note, stored::Found};
 pub(crate) use self::{
     journal::{CopiedLogs, Journal},
-    stored::{find_damage, newest as newest_claim},
+    stored::{
+        PREFIX as CLAIMS, announce_after, find_damage, is_announcement, newest as newest_claim, reserve,
+    },
     take_back::take_back_if_asked,
 };
 use crate::{
@@ -45,6 +47,8 @@ use crate::{
     cuts::{Chain, ChainError, CutId, Target},
 };
 
+/// A start after a crash waits for one interval, up to the first time, and then for the requests of a running clone.
+pub(crate) const CLONE_WAIT: (Duration, Duration) = (Duration::from_mins(1), Duration::from_secs(2));
 /// A start waits this long for an answer from its own bucket.
 const START_PATIENCE: Duration = Duration::from_secs(3);
 /// After this many calls of [`Claim::watch`], the next one also looks for the broker's own claim.
@@ -123,10 +127,20 @@ impl Claim {
 
     /// Takes the number after the bucket's last claim. The broker that has that claim then stops.
     pub fn take_over(environment: &Environment, dir: &Path, bucket: &Bucket) -> Result<Self, ClaimError> {
-        refuse_nested(dir, bucket.url())?;
         check_kind(bucket)?;
+        Self::take_after(Newest::find(bucket)?.number(), environment, dir, bucket)
+    }
+
+    /// Like [`take_over`](Self::take_over), but fails if another claim already follows this number.
+    pub(crate) fn take_after(
+        number: u64,
+        environment: &Environment,
+        dir: &Path,
+        bucket: &Bucket,
+    ) -> Result<Self, ClaimError> {
+        refuse_nested(dir, bucket.url())?;
         let claim = Self::of(Note::default(), environment, dir, bucket);
-        claim.move_to(Newest::find(bucket)?.number() + 1).map(|()| claim)
+        claim.move_to(number + 1).map(|()| claim)
     }
 
     /// The claim that the directory already has. This writes nothing. Only a new claim may add objects.
@@ -153,7 +167,7 @@ impl Claim {
     /// Checks that the bucket has this claim and no later one. Every successor then sees all objects that were stored before.
     pub fn confirm(&self) -> Result<(), ClaimError> {
         self.quick_watches_left.store(0, Ordering::Relaxed);
-        self.refuse_successor()?;
+        self.refuse_successor_in(&self.bucket)?;
         let note = self.note();
         if !has_own(&note, &self.bucket)? {
             compare(note.clone(), &*self.environment.disk, &self.dir, &self.bucket)?;
@@ -173,7 +187,7 @@ impl Claim {
             .quick_watches_left
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
         {
-            Ok(_) => self.refuse_successor(),
+            Ok(_) => self.refuse_successor_in(&self.bucket),
             Err(_) => self.confirm(),
         }
     }
@@ -193,13 +207,11 @@ impl Claim {
         self.has_expired.swap(false, Ordering::Relaxed)
     }
 
-    fn refuse_successor(&self) -> Result<(), ClaimError> {
+    /// Checks that no later claim exists. The caller's handle sets the time limit.
+    pub(crate) fn refuse_successor_in(&self, bucket: &Bucket) -> Result<(), ClaimError> {
         let note = self.note();
-        match stored::find(
-            &self.bucket,
-            note.claim + 1 + u64::from(self.is_announced),
-            note.announcement_token(),
-        )? {
+        match stored::find(bucket, note.claim + 1 + u64::from(self.is_announced), note.announcement_token())?
+        {
             Found::Missing => Ok(()),
             Found::Own => Err(ClaimError::Contested { url: self.bucket.url().into() }),
             Found::Foreign | Found::Damaged => Err(taken(&note, &self.bucket)),

@@ -6,7 +6,7 @@ use ottla_storage::{BUCKET_TOKEN_KEY, Creation, SINGLE_BROKER_TOKEN};
 use super::ClaimError;
 use crate::bucket::{Bucket, BucketError};
 
-pub(super) const PREFIX: &str = "claims";
+pub(crate) const PREFIX: &str = "claims";
 
 /// A claim in the bucket, compared with a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -24,7 +24,7 @@ pub fn check_kind(bucket: &Bucket) -> Result<(), ClaimError> {
 
 /// Marks the bucket as that of a single broker. A new bucket is probed first. On a known one, creating the mark again must
 /// fail, which shows that the store still has conditional writes.
-pub(super) fn reserve(bucket: &Bucket) -> Result<(), ClaimError> {
+pub(crate) fn reserve(bucket: &Bucket) -> Result<(), ClaimError> {
     let mark = || bucket.create_plain(BUCKET_TOKEN_KEY, SINGLE_BROKER_TOKEN.into());
     let is_new = read_token(bucket)?.is_none();
     let has_conditions = if is_new { bucket.probe()?.has_conditions } else { mark()? == Creation::Exists };
@@ -79,6 +79,23 @@ pub(super) fn find(bucket: &Bucket, number: u64, token: u64) -> Result<Found, Bu
 pub(super) fn create(bucket: &Bucket, number: u64, token: u64) -> Result<bool, BucketError> {
     bucket.create(&key(number), &content(token))?;
     Ok(bucket.read_small(&key(number))? == content(token))
+}
+
+/// Whether this claim only announces a start.
+pub(crate) fn is_announcement(bucket: &Bucket, number: u64) -> Result<bool, BucketError> {
+    Ok(find(bucket, number.saturating_sub(1), !token(bucket, number)?)? == Found::Own)
+}
+
+/// Announces a start as a clone of this claim's directory would. A running broker answers with the next claim.
+pub(crate) fn announce_after(bucket: &Bucket, number: u64) -> Result<(), BucketError> {
+    create(bucket, number + 1, !token(bucket, number)?).map(drop)
+}
+
+fn token(bucket: &Bucket, number: u64) -> Result<u64, BucketError> {
+    let stored = bucket.read_small(&key(number))?;
+    let token =
+        str::from_utf8(&stored).ok().and_then(|text| text.trim_end().rsplit_once(' ')?.1.parse().ok());
+    token.ok_or_else(|| BucketError::Damaged(key(number)))
 }
 
 /// The highest number of a claim, or 0.

@@ -21,6 +21,15 @@ pub(super) static BEHIND: Cause = Cause {
     command: None,
     ends_after: None,
 };
+pub(super) static LEASE_EXPIRED: Cause = Cause {
+    code: "lease-expired",
+    severity: Severity::Problem,
+    what: "The broker refuses records, because it cannot renew its lease in the bucket.",
+    why: "With bucket.failover, another machine may take its place.",
+    fix: "Check that the broker reaches the bucket, and may write there. It then takes records again by itself.",
+    command: None,
+    ends_after: None,
+};
 pub(super) static LACKS_RECORDS: Cause = Cause {
     code: "backup-lacks-records",
     severity: Severity::Warning,

@@ -3,7 +3,7 @@
 //! A number gets only one head. Once a head exists in memory, the cutter repeats it until it is confirmed, because any attempt
 //! may have arrived. Before that, it can abandon the cut.
 
-use std::{mem, path::PathBuf, time::Duration};
+use std::{mem, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::Offset;
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     bucket::BucketError,
-    claims::{self, Claim, ClaimError, CopiedLogs},
+    claims::{self, CLONE_WAIT, Claim, ClaimError, CopiedLogs},
     cuts::{
         Base, Chain, ChainError, Cut, CutId, DeletedTopic, FileKind, Target, deletions,
         keys::{Link, PARTS},
@@ -32,8 +32,6 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// An idle broker looks for its newest head once in this many intervals. Each look costs a request.
 const INTERVALS_PER_LOOK: u64 = 60;
-/// A start after a crash waits for one interval, up to the first time, and then for the requests of a running clone.
-const CLONE_WAIT: (Duration, Duration) = (Duration::from_mins(1), Duration::from_secs(2));
 /// A part of a backlog should travel in about this time. A failure costs all its bytes.
 const PART_TIME: Duration = Duration::from_secs(5);
 /// The subject of the holes in cuts. The next base has them in its files.
@@ -142,12 +140,12 @@ fn take_claim<'a>(
     shared: &'a Shared,
     (environment, dir): &(Environment, PathBuf),
     must_announce: &mut bool,
-) -> Result<&'a Claim, ClaimError> {
+) -> Result<&'a Arc<Claim>, ClaimError> {
     if *must_announce && claims::announce(&*environment.disk, dir, &shared.bucket)? {
         wait_for_clone(shared)?;
     }
     *must_announce = false;
-    Claim::take(environment, dir, &shared.bucket).map(|claim| shared.claim.get_or_init(|| claim))
+    Claim::take(environment, dir, &shared.bucket).map(|claim| shared.claim.get_or_init(|| Arc::new(claim)))
 }
 
 /// Gives a running clone the time to see the announcement. It looks only between cuts, so the wait goes on while parts of its cut arrive.

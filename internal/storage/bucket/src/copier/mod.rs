@@ -37,10 +37,10 @@ use parking_lot::{Condvar, Mutex};
 
 pub use self::shared::{CopyOptions, KeyFile};
 use self::{
-    causes::BEHIND,
+    causes::{BEHIND, LEASE_EXPIRED},
     shared::{CopierState, Requests, Shared},
 };
-use crate::{bucket::Bucket, claims::Claim, cuts::CutId, pieces::Pieces};
+use crate::{bucket::Bucket, claims::Claim, cuts::CutId, failover::Lease, pieces::Pieces};
 
 /// A condition begins when the copy is older than the interval plus this.
 const LAG_TOLERANCE: Duration = Duration::from_mins(1);
@@ -49,6 +49,7 @@ const LAG_TOLERANCE: Duration = Duration::from_mins(1);
 pub struct Copier {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    lease: Mutex<Option<Lease>>,
 }
 
 /// The storage's own handle.
@@ -65,7 +66,8 @@ impl Copier {
         storage: &mut LocalStorage,
         (environment, dir): (Environment, &Path),
         bucket: Bucket,
-        claim: Option<Claim>,
+        claim: Option<Arc<Claim>>,
+        lease: Option<Lease>,
         options: &CopyOptions,
     ) -> io::Result<Arc<Self>> {
         let (own_bucket, time) = (bucket.child(), storage.logs().time().clone());
@@ -85,7 +87,10 @@ impl Copier {
             changed: Condvar::new(),
         });
         shared.set_complete_at(shared.now());
-        let copier = Arc::new(Self { shared, threads: Mutex::default() });
+        if let Some(term) = lease.as_ref().map(|lease| lease.term.clone()) {
+            shared.capture.require_lease(Box::new(move || term.has_ended()));
+        }
+        let copier = Arc::new(Self { shared, threads: Mutex::default(), lease: Mutex::new(lease) });
         let remote = storage.logs().remote_files();
         storage.attach(Arc::new(Attachment { copier: copier.clone(), bucket, remote }));
         let directory = (environment, dir.to_owned());
@@ -119,8 +124,13 @@ impl Copier {
     /// Ends the threads without a last cut, as a crash would.
     pub fn abandon(&self) {
         self.shared.stop();
+        drop(self.take_lease());
         let threads = mem::take(&mut *self.threads.lock());
         threads.into_iter().for_each(|thread| drop(thread.join()));
+    }
+
+    fn take_lease(&self) -> Option<Lease> {
+        self.lease.lock().take()
     }
 
     fn copy(&self, wants_base: bool) -> Result<CutId, String> {
@@ -185,6 +195,8 @@ impl AttachedBackup for Attachment {
             Case::of_broker(&format_args!("{what} {} s ago", age.as_secs()))
         });
         shared.conditions.set(&BEHIND, Vec::from_iter(behind));
+        let expiry = self.copier.lease.lock().as_ref().and_then(|lease| lease.term.why_ended());
+        shared.conditions.set(&LEASE_EXPIRED, Vec::from_iter(expiry.map(|why| Case::of_broker(&why))));
         let renewal = self.bucket.renewal_failure().map(|why| Case::of_broker(&why));
         shared.conditions.set(&NOT_RENEWED, Vec::from_iter(renewal));
     }
@@ -202,6 +214,10 @@ impl AttachedBackup for Attachment {
         }
         if is_running {
             stop::mark_if_complete(shared);
+            // After an incomplete copy, a restart gets the time to keep the bucket.
+            if let Some(lease) = self.copier.take_lease().filter(|_| self.copier.stop_failure().is_none()) {
+                lease.release();
+            }
         }
         self.end();
         if let Some(claim) = shared.claim.get().filter(|_| is_running) {

@@ -23,6 +23,7 @@ use crate::{
     claims::{Claim, ClaimError},
     cuts::{Base, CutId},
     pieces::{Pieces, PiecesError, PreparedBase},
+    restore::RestoreOptions,
 };
 
 #[derive(Clone, Debug)]
@@ -48,6 +49,8 @@ pub struct CopyOptions {
     /// Whether a new backup in clear text may follow an encrypted one.
     pub is_key_off: bool,
     pub key_file: Option<Arc<dyn KeyFile>>,
+    /// With `bucket.failover`: how an empty directory is restored.
+    pub failover: Option<RestoreOptions>,
 }
 
 /// The file from which the broker has read the bucket's keys.
@@ -70,6 +73,7 @@ impl Default for CopyOptions {
             erasure_patience: Duration::from_secs(30),
             is_key_off: false,
             key_file: None,
+            failover: None,
         }
     }
 }
@@ -102,7 +106,7 @@ pub(super) struct Shared {
     /// The handle for bases. A stop pauses it, so that the last cut has the whole link.
     pub(super) bases_bucket: Bucket,
     /// Empty until the bucket has answered.
-    pub(super) claim: OnceLock<Claim>,
+    pub(super) claim: OnceLock<Arc<Claim>>,
     pub(super) capture: Capture,
     pub(super) pieces: Pieces,
     pub(super) time: Arc<TimeJudge>,

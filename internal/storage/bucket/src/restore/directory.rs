@@ -151,6 +151,12 @@ impl Drop for NewDirectory<'_> {
     }
 }
 
+/// Whether a restore has begun here, and the directory has nothing else.
+pub(crate) fn is_unfinished(dir: &Path) -> bool {
+    is_interrupted(dir)
+        || dir.join(MARK_FILE).exists() && target::check_empty(dir, &[LOCK_FILE, MARK_FILE]).is_ok()
+}
+
 fn is_interrupted(dir: &Path) -> bool {
     dir.join(MARK_FILE).exists() && is_incomplete(dir)
 }

@@ -59,7 +59,7 @@ pub enum RestoreError {
 
 impl RestoreError {
     /// Whether the bucket has ended the restore, and another attempt can use its downloads.
-    pub(super) fn is_interruption(&self) -> bool {
+    pub(crate) fn is_interruption(&self) -> bool {
         match self {
             Self::Bucket(error)
             | Self::Chain(ChainError::Bucket(error))

@@ -20,7 +20,7 @@ pub(super) fn evidence(bucket: &Bucket, restored: &Cut, own_claim: Option<u64>) 
 }
 
 /// When the original has stopped, if the cut had all its changes then.
-pub(super) fn clean_stop(bucket: &Bucket, restored: CutId) -> Option<TimestampMs> {
+pub(crate) fn clean_stop(bucket: &Bucket, restored: CutId) -> Option<TimestampMs> {
     let first = bucket.list(STOPS, Some(&keys::key(STOPS, restored.claim, restored.number, &[]))).next()?;
     Stop::parse(&first.ok()?).filter(|stop| stop.after == restored).map(|stop| stop.time)
 }

@@ -179,6 +179,11 @@ impl Capture {
         self.logs.inbox.deadline.set(self.logs.time().clone(), deadline);
     }
 
+    /// Makes the storage [lack its lease](ottla_storage::Storage::lacks_lease), and refuse new batches, while this holds.
+    pub fn require_lease(&self, has_ended: Box<dyn Fn() -> bool + Send + Sync>) {
+        self.logs.inbox.deadline.lease.get_or_init(|| has_ended);
+    }
+
     fn prune(&self) {
         let delayed = self.changes.lock().prune();
         delayed.into_values().for_each(|log| self.logs.queues.retention.remove_segments(log));

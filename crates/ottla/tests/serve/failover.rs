@@ -1,0 +1,93 @@
+//! The recipe of `docs/run/failover.md`, with a folder as the bucket. `ottla-storage-bucket` tests the waits in simulated time.
+
+use std::{fs, path::Path, process::Stdio};
+
+use ottla_testing_internal::{Process, eventually};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::{
+    check_refused,
+    process::{Ottla, command, dir},
+};
+use crate::{alert_receiver::Receiver, cli::shell::Shell, http::web::Web};
+
+/// A marked folder, and its URL.
+fn bucket() -> (TempDir, String) {
+    let folder = dir();
+    fs::create_dir(folder.path().join("claims")).unwrap();
+    let url = format!("file://{}", folder.path().display());
+    (folder, url)
+}
+
+/// Starts a broker, and returns when it says that it waits for this reason.
+fn waiting(dir: &Path, args: &[&str], reason: &str) -> Process {
+    let mut command = command(dir, &[&["--failover", "--set=http.listen=off"], args].concat());
+    let process = Process::spawn(command.stdout(Stdio::piped())).unwrap();
+    let log = || fs::read_to_string(dir.join("log")).unwrap();
+    assert!(eventually(|| log().contains(reason)), "{}", log());
+    process
+}
+
+fn shell(broker: &Ottla) -> Shell {
+    Shell::new(broker.addresses[0])
+}
+
+#[test]
+fn a_waiting_machine_has_no_port_and_ends_at_a_signal() {
+    let (_folder, url) = bucket();
+    let owner = Web::start(&["--bucket", &url, "--failover"]);
+    let second = dir();
+    let address = owner.broker.addresses[0].to_string();
+    let process =
+        waiting(second.path(), &["--bucket", &url, "--listen", &address], "waiting: another broker owns");
+    assert_eq!(process.end(Signal::TERM).unwrap().code(), Some(0));
+}
+
+#[test]
+fn a_replacement_has_the_records_and_sends_their_age() {
+    let (_folder, url) = bucket();
+    let receiver = Receiver::start();
+    let [alerts, _] = receiver.settings();
+    let args = ["--bucket", &url, "--failover", "--set=bucket.interval.ms=100", "--set", &alerts];
+    let old = Web::start(&args);
+    shell(&old.broker).run("ottla topic create orders; echo tea | ottla produce orders");
+    assert!(eventually(|| old.get("/api/v1/findings")["backup"]["lag_ms"] == 0));
+    old.broker.kill();
+    let new = Web::start(&args);
+    let script = "echo cake | ottla produce orders; ottla consume orders --until end";
+    shell(&new.broker).check(script, "Wrote 1 record to orders.\ntea\ncake\n");
+    let has_age = || receiver.log.lock().unwrap().last_text.contains("old at the restore");
+    assert!(eventually(has_age), "{:?}", receiver.take());
+    let args = [&args[..3], &["--listen=127.0.0.1:0", "--set=http.listen=off"]].concat();
+    check_refused(old.dir.path(), &args, 4, &["another broker has taken over"]);
+}
+
+#[test]
+fn an_empty_mount_point_is_no_new_bucket() {
+    let (folder, machine) = (dir(), dir());
+    let url = format!("file://{}", folder.path().display());
+    let mut process =
+        waiting(machine.path(), &["--bucket", &url, "--listen=127.0.0.1:0"], "may not be mounted");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    fs::create_dir(folder.path().join("claims")).unwrap();
+    process.read_until(&|line| line.starts_with("topics ")).unwrap();
+}
+
+#[test]
+fn a_wrong_key_or_contradicting_settings_end_the_start() {
+    let (_folder, url) = bucket();
+    let machine = dir();
+    let key = machine.path().join("key");
+    fs::write(&key, "1".repeat(64)).unwrap();
+    let _owner = Web::start(&["--bucket", &url, "--failover", "--bucket-key", key.to_str().unwrap()]);
+    for (args, code, text) in [
+        (&["--bucket", &url][..], 4, "is encrypted"),
+        (&[], 2, "add --bucket"),
+        (&["--cluster=postgres://me@127.0.0.1:1/db"], 2, "for a single broker"),
+        (&["--bucket", &url, "--set=bucket.unfenced=true"], 2, "needs conditional writes"),
+    ] {
+        let args = [&["--failover", "--listen=127.0.0.1:0", "--set=http.listen=off"], args].concat();
+        check_refused(machine.path(), &args, code, &[text]);
+    }
+}

@@ -1,0 +1,162 @@
+//! The time for which the owner of a bucket may acknowledge records, and the thread that extends it.
+//!
+//! A lease counts from before a heartbeat, and only if no later claim exists after that heartbeat. A successor claims, and then
+//! looks at the heartbeats. So it sees each heartbeat that has given a lease.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::SeqCst},
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use ottla_storage::Clock;
+use parking_lot::Mutex;
+
+use super::heartbeat::Heartbeat;
+use crate::{
+    bucket::{Bucket, BucketError},
+    claims::{Claim, ClaimError},
+};
+
+pub(super) const LEASE: Duration = Duration::from_secs(20);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A request that hangs must leave the time for another one.
+const REQUEST_LIMIT: Duration = Duration::from_secs(8);
+/// The time for a request that the lease does not need.
+const OPTIONAL_LIMIT: Duration = Duration::from_secs(2);
+/// One in this many heartbeats deletes the earlier ones.
+const HEARTBEATS_PER_DELETION: u64 = 12;
+
+/// Dropping it ends the heartbeats, as a crash would.
+pub(crate) struct Lease {
+    pub(crate) claim: Arc<Claim>,
+    pub(crate) term: Arc<Term>,
+    /// The thread has a child of it.
+    bucket: Bucket,
+    renewals: Option<(Bucket, JoinHandle<()>)>,
+}
+
+/// When a lease ends, in milliseconds. A paused virtual machine may advance only its wall clock, so both clocks count.
+pub(crate) struct Term {
+    clock: Arc<dyn Clock>,
+    steady_end: AtomicI64,
+    wall_end: AtomicI64,
+    failure: Mutex<Option<String>>,
+}
+
+impl Lease {
+    /// Begins the heartbeats. The leases of earlier claims may still run.
+    pub(super) fn start(
+        claim: Arc<Claim>,
+        bucket: &Bucket,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, ClaimError> {
+        let term = Arc::new(Term {
+            clock,
+            steady_end: i64::MIN.into(),
+            wall_end: i64::MIN.into(),
+            failure: Mutex::default(),
+        });
+        let of_thread = bucket.child();
+        let body = {
+            let (claim, bucket, term) = (claim.clone(), of_thread.clone(), term.clone());
+            move || drop(keep_renewing(&claim, &bucket, &term))
+        };
+        let thread =
+            thread::Builder::new().name("bucket-lease".into()).spawn(body).map_err(ClaimError::Thread)?;
+        Ok(Self { claim, term, bucket: bucket.clone(), renewals: Some((of_thread, thread)) })
+    }
+
+    /// Lets a successor go on at once. If the bucket does not take that message, the successor only waits longer.
+    pub(crate) fn release(mut self) {
+        self.end();
+        let last = Heartbeat { claim: self.claim.number(), number: u64::MAX, is_last: true };
+        let _ = last.write(&self.bucket.with_time_limit(OPTIONAL_LIMIT));
+    }
+
+    fn end(&mut self) {
+        if let Some((bucket, thread)) = self.renewals.take() {
+            bucket.cancel();
+            drop(thread.join());
+        }
+        self.term.steady_end.store(i64::MIN, SeqCst);
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+impl Term {
+    pub(crate) fn has_ended(&self) -> bool {
+        let (steady, wall) = self.now();
+        steady >= self.steady_end.load(SeqCst) || wall >= self.wall_end.load(SeqCst)
+    }
+
+    /// `None` while the lease runs.
+    pub(crate) fn why_ended(&self) -> Option<String> {
+        let late = || format!("no heartbeat has reached the bucket in the last {LEASE:?}");
+        self.has_ended().then(|| self.failure().unwrap_or_else(late))
+    }
+
+    /// Why the last renewal has failed.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
+    /// `since` is a reading of [`now`](Self::now) from before the first upload of this heartbeat.
+    fn renew(
+        &self,
+        since: (i64, i64),
+        heartbeat: Heartbeat,
+        claim: &Claim,
+        bucket: &Bucket,
+    ) -> Result<(), ClaimError> {
+        let outcome = heartbeat
+            .write(bucket)
+            .map_err(ClaimError::from)
+            .and_then(|()| claim.refuse_successor_in(bucket));
+        *self.failure.lock() = outcome.as_ref().err().map(ClaimError::to_string);
+        outcome?;
+        self.steady_end.store(since.0.saturating_add(millis(LEASE)), SeqCst);
+        self.wall_end.store(since.1.saturating_add(millis(LEASE)), SeqCst);
+        Ok(())
+    }
+
+    fn now(&self) -> (i64, i64) {
+        (millis(self.clock.with_suspensions()), self.clock.wall().0)
+    }
+}
+
+/// Runs until `bucket` is cancelled. It only renews: the copier answers a clone, and stops the broker after a takeover.
+fn keep_renewing(claim: &Claim, bucket: &Bucket, term: &Term) -> Result<(), BucketError> {
+    for number in 0_u64.. {
+        let began = term.clock.monotonic();
+        let since = term.now();
+        let heartbeat = Heartbeat { claim: claim.number(), number, is_last: false };
+        let is_confirmed = loop {
+            match term.renew(since, heartbeat, claim, &bucket.with_time_limit(REQUEST_LIMIT)) {
+                Ok(()) => break true,
+                Err(ClaimError::Contested { .. }) => break false,
+                // An owner whose uploads arrive without an answer cannot serve. With new heartbeats, it would look alive for ever.
+                Err(_) => bucket.pause(RETRY_PAUSE)?,
+            }
+        };
+        if is_confirmed && number.is_multiple_of(HEARTBEATS_PER_DELETION) {
+            // The next deletion takes what this one leaves.
+            let _ = heartbeat.delete_earlier(&bucket.with_time_limit(OPTIONAL_LIMIT));
+        }
+        bucket.pause(HEARTBEAT_INTERVAL.saturating_sub(term.clock.monotonic() - began))?;
+    }
+    Ok(())
+}
+
+fn millis(time: Duration) -> i64 {
+    time.as_millis().try_into().unwrap_or(i64::MAX)
+}

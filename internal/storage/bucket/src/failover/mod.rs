@@ -1,0 +1,251 @@
+//! A start with `bucket.failover`. `docs/internals/failover.md` explains the design.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `heartbeat` | the objects that show a living owner |
+//! | `lease` | the owner's right to acknowledge records |
+//! | `owner` | watches the owner from another machine |
+//! | `first_boot` | tells a new bucket from one whose backup is missing |
+//!
+//! Invariants:
+//! - A start returns only when it has a lease, and all earlier leases have ended.
+//! - It removes no file of a directory that has data.
+
+mod first_boot;
+mod heartbeat;
+mod lease;
+mod owner;
+
+use std::{
+    cell::{Cell, RefCell},
+    io::ErrorKind,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_storage::Clock;
+use ottla_storage_files::file_names::{LOCK_FILE, RESERVE_FILE};
+use ottla_storage_local::{Environment, Options, formats::lock};
+use ottla_storage_tools::target::check_empty;
+
+pub(crate) use self::lease::Lease;
+use self::{
+    lease::HEARTBEAT_INTERVAL,
+    owner::{Sighting, Signs},
+};
+use crate::{
+    bucket::{Bucket, BucketError},
+    claims::{self, BUCKET_FILE, CLONE_WAIT, Claim, ClaimError},
+    moved,
+    open_error::OpenError,
+    restore::{self, RestoreError, RestoreOptions},
+};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// How often a start looks whether its lease has begun.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A start repeats the reason for its wait after this time.
+const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
+/// A first boot creates these files before its state database.
+const EARLY_FILES: [&str; 2] = [BUCKET_FILE, RESERVE_FILE];
+
+/// The steps of one start, in their order. Each wait ends when the bucket's handle is cancelled.
+pub(crate) struct Failover<'a> {
+    environment: &'a Environment,
+    dir: &'a Path,
+    bucket: &'a Bucket,
+    /// The monotonic time at which the leases of all other brokers have ended. It is known after the first claim.
+    others_end: Cell<Option<Duration>>,
+    /// The last reason for a wait, and when it was logged.
+    said: RefCell<(String, Duration)>,
+}
+
+impl<'a> Failover<'a> {
+    pub(crate) fn new(environment: &'a Environment, dir: &'a Path, bucket: &'a Bucket) -> Self {
+        Self { environment, dir, bucket, others_end: Cell::default(), said: RefCell::default() }
+    }
+
+    /// Fills an empty directory, and claims the bucket. The heartbeats then cover the recovery, however long that takes.
+    ///
+    /// Returns `None` for data that never had a bucket. Only its open storage can tell whether it may get this one.
+    pub(crate) fn claim(
+        &self,
+        options: &Options,
+        restore: &RestoreOptions,
+        cut_interval: Duration,
+    ) -> Result<Option<Lease>, OpenError> {
+        self.retry(|| {
+            while self.is_empty()? {
+                self.others_end.set(None);
+                match self.fill(options, restore) {
+                    Ok(None) => {}
+                    // Another machine was quicker, or the owner is back.
+                    Err(error) if matches!(claim_error(&error), Some(ClaimError::InUse { .. })) => {
+                        self.bucket.pause(RETRY_PAUSE)?;
+                    }
+                    outcome => return outcome,
+                }
+            }
+            self.claim_with_data(cut_interval)
+        })
+    }
+
+    /// Begins the heartbeats of the first claim of a directory with data.
+    pub(crate) fn start_lease(&self, claim: &Arc<Claim>) -> Result<Lease, OpenError> {
+        self.retry(|| Ok(self.lease_after(Sighting::take(self.bucket, self.clock())?, claim.clone())?))
+    }
+
+    /// Waits until this lease is the only one.
+    pub(crate) fn wait_for(&self, lease: &Lease) -> Result<(), OpenError> {
+        let left = || self.others_end.get().unwrap_or(Duration::MAX).saturating_sub(self.clock().monotonic());
+        if !left().is_zero() {
+            self.say("the lease of the previous broker may still run");
+            self.bucket.pause(left())?;
+        }
+        self.retry(|| {
+            loop {
+                // No copier runs yet that would do this.
+                match lease.claim.watch() {
+                    Err(ClaimError::Contested { .. }) => lease.claim.defend()?,
+                    watched => watched?,
+                }
+                if !lease.term.has_ended() && left().is_zero() {
+                    return Ok(());
+                }
+                let failure = lease.term.failure().inspect(|why| self.say(why));
+                self.bucket.pause(failure.map_or(POLL_INTERVAL, |_| RETRY_PAUSE))?;
+            }
+        })
+    }
+
+    /// Ends a first boot, unless that has happened. `copy` must store a restore point.
+    pub(crate) fn end_first_boot(&self, copy: &dyn Fn() -> Result<(), OpenError>) -> Result<(), OpenError> {
+        if self.retry(|| Ok(first_boot::has_mark(self.bucket)?))? {
+            copy()?;
+            self.retry(|| Ok(first_boot::remove_mark(self.bucket)?))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the directory has no data. It removes the files of a first boot that has ended before it had any.
+    fn is_empty(&self) -> Result<bool, OpenError> {
+        let _lock = lock(self.dir)?;
+        if check_empty(self.dir, &[&EARLY_FILES[..], &[LOCK_FILE]].concat()).is_err() {
+            return Ok(restore::is_unfinished(self.dir));
+        }
+        for path in EARLY_FILES.map(|name| self.dir.join(name)) {
+            match self.environment.disk.remove_file(&path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(ClaimError::Io { path, error }.into());
+                }
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+
+    /// Waits for the end of the owner, and restores. Returns a lease only for a first boot, which has nothing to restore.
+    fn fill(&self, options: &Options, restore: &RestoreOptions) -> Result<Option<Lease>, OpenError> {
+        let Self { environment, dir, bucket, .. } = *self;
+        claims::check_kind(bucket)?;
+        moved::refuse_backup(bucket)?;
+        let (signs, sighting) = owner::wait_until_gone(bucket, self.clock(), &|why| self.say(why))?;
+        let take_claim = || {
+            if Signs::read(bucket)? != signs {
+                return Err(ClaimError::InUse { url: bucket.url().into() });
+            }
+            Claim::take_after(signs.claim, environment, dir, bucket).map(Arc::new)
+        };
+        // An unfinished restore proves that the bucket had a backup.
+        if !restore::is_unfinished(dir) && first_boot::is_unused(bucket)? {
+            let _lock = lock(dir)?;
+            first_boot::refuse_unmarked_folder(bucket)?;
+            first_boot::set_mark(bucket)?;
+            let lease = self.lease_after(sighting, take_claim()?)?;
+            // Until the claim, another first boot could still finish.
+            return Ok(first_boot::is_unused(bucket)?.then_some(lease));
+        }
+        // Its heartbeats keep other machines waiting until the restore is complete.
+        let mut lease = None;
+        restore::take_over_with(environment, dir, options, bucket, restore, &mut || {
+            Ok(lease.insert(self.lease_after(sighting, take_claim()?)?).claim.clone())
+        })?;
+        Ok(None)
+    }
+
+    fn claim_with_data(&self, cut_interval: Duration) -> Result<Option<Lease>, OpenError> {
+        let Self { environment, dir, bucket, .. } = *self;
+        let disk = &*environment.disk;
+        claims::take_back_if_asked(environment, dir, bucket)?;
+        claims::check(disk, dir, bucket)?;
+        if claims::bucket_of(disk, dir)?.is_none() {
+            first_boot::refuse_unmarked_folder(bucket)?;
+            return Ok(None);
+        }
+        let _lock = lock(dir)?;
+        let mut sighting = Sighting::take(bucket, self.clock())?;
+        // The original of a clone answers between two cuts. Until then, its heartbeats show that it lives.
+        while claims::announce(disk, dir, bucket)? {
+            self.say("the last broker on this directory has not stopped cleanly, and may run on a clone of the disk");
+            bucket.pause(cut_interval.clamp(HEARTBEAT_INTERVAL, CLONE_WAIT.0) + CLONE_WAIT.1)?;
+            let later = Sighting::take(bucket, self.clock())?;
+            if later.heartbeat == sighting.heartbeat {
+                break;
+            }
+            sighting = later;
+        }
+        let claim = Arc::new(Claim::take(environment, dir, bucket)?);
+        // Since an earlier claim of this start, all heartbeats that gave a lease were its own.
+        if self.others_end.get().is_some() {
+            return Ok(Some(Lease::start(claim, bucket, environment.clock.clone())?));
+        }
+        Ok(Some(self.lease_after(sighting, claim)?))
+    }
+
+    /// The sighting is from before the claim, or later.
+    fn lease_after(&self, sighting: Sighting, claim: Arc<Claim>) -> Result<Lease, ClaimError> {
+        self.others_end.set(Some(sighting.end_of_leases(self.bucket, self.clock())?));
+        Lease::start(claim, self.bucket, self.environment.clock.clone())
+    }
+
+    /// Repeats a step while the bucket fails, or its folder is missing.
+    fn retry<T>(&self, step: impl Fn() -> Result<T, OpenError>) -> Result<T, OpenError> {
+        loop {
+            match step() {
+                Err(error) if may_pass(&error) && !self.bucket.is_cancelled() => self.say(&error.to_string()),
+                outcome => return outcome,
+            }
+            self.bucket.pause(RETRY_PAUSE)?;
+        }
+    }
+
+    fn say(&self, why: &str) {
+        let now = self.clock().monotonic();
+        let mut said = self.said.borrow_mut();
+        if said.0 != why || now - said.1 >= REMINDER_INTERVAL {
+            tracing::info!("waiting: {why}");
+            *said = (why.into(), now);
+        }
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        &*self.environment.clock
+    }
+}
+
+fn claim_error(error: &OpenError) -> Option<&ClaimError> {
+    match error {
+        OpenError::Claim(error) | OpenError::Restore(RestoreError::Claim(error)) => Some(error),
+        _ => None,
+    }
+}
+
+fn may_pass(error: &OpenError) -> bool {
+    use ClaimError::{Emptied, UnmarkedFolder};
+    match error {
+        OpenError::Restore(error) => error.is_interruption(),
+        OpenError::Claim(ClaimError::Bucket(error)) => matches!(error, BucketError::Unavailable(_)),
+        error => matches!(error, OpenError::Claim(Emptied { .. } | UnmarkedFolder { .. })),
+    }
+}
