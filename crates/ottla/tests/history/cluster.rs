@@ -5,9 +5,8 @@ use rustix::process::Signal;
 use super::{
     connection::Target,
     events::{Event, History},
-    requests::Protocol::{Idempotent, V1},
     run::Run,
-    workload::{conclude, load, prepare_with},
+    workload::{conclude, load, prepare},
 };
 use crate::cluster::deployment::Deployment;
 
@@ -21,8 +20,7 @@ fn brokers_fail() {
         let (mut world, history) = (Deployment::start(3), History::default());
         let addresses = world.addresses();
         let target = Target { cluster: &addresses, ..Target::new(addresses[0]) };
-        // A cluster has only the older protocol of transactions.
-        prepare_with(&[V1, V1, V1, V1, Idempotent], target, &history);
+        prepare(target, &history);
         for _ in 0..FAULTS {
             load(target, &history, dice, 50 + dice.below(300), || {
                 let broker = &mut world.brokers[dice.below(3)];

@@ -45,15 +45,10 @@ pub fn create_topics(connection: &mut Connection<'_>) {
 
 /// Creates the topics and producers for [`load`].
 pub fn prepare(target: Target<'_>, history: &History) {
-    prepare_with(&PRODUCERS, target, history);
-}
-
-/// The same with other protocols.
-pub fn prepare_with(producers: &[Protocol; PRODUCERS.len()], target: Target<'_>, history: &History) {
     let connection = &mut target.connect();
     connection.set("log.cleaner.backoff.ms", "5").unwrap();
     create_topics(connection);
-    for (protocol, number) in producers.iter().copied().zip(0..) {
+    for (protocol, number) in PRODUCERS.into_iter().zip(0..) {
         Producer::new(number, protocol).save(history);
     }
 }

@@ -29,6 +29,7 @@ use crate::{
     positions::{CREATOR_CALL, NEWS_CALL, WATCH_CALL},
     queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL},
     reader_holds::HOLD_CALL,
+    transactions::JOIN_CALL,
 };
 
 /// The most items in the answer to a call.
@@ -298,6 +299,8 @@ impl Operator {
                 } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
                     followed_reads::count_losses_for_peer(&operator.env, starts).await;
                     let _ = answer.send(Bytes::new());
+                } else if let Some(join) = body.strip_prefix(JOIN_CALL) {
+                    let _ = answer.send(operator.monitor.transactions.answer_join(join).await);
                 } else if body == AWAITS_GROUPS || body == PROTECTS_LETTERS || body == ENDS_LOGINS {
                     let _ = answer.send(Bytes::new());
                 } else if body != CATCH_UP {

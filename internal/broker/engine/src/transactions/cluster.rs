@@ -79,8 +79,11 @@ impl Transactions {
         groups: Groups,
         id: &str,
         sender: ProducerInstance,
-        TransactionalOffsets { group, claim, rows, .. }: TransactionalOffsets,
+        TransactionalOffsets { group, claim, rows, joins }: TransactionalOffsets,
     ) -> Result<(), TransactionError> {
+        if joins {
+            self.join_at_coordinator(id, sender, &[OFFSETS_PARTITION]).await?;
+        }
         let (coordinator, transaction) = (self.clone(), id.into());
         let requires = OffsetKey { topic: OFFSETS_PARTITION.topic, partition: OFFSETS_PARTITION.partition };
         let store = move |_: &dyn GroupStore, group: &str, rows| {

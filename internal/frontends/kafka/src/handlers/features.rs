@@ -15,7 +15,7 @@ pub(crate) struct Feature {
 
 /// The features, sorted by name. They never change while the broker runs.
 pub(crate) fn features(context: &Context) -> [Feature; 5] {
-    // With the transactions of KIP-890, producers do not add their partitions in advance.
+    // With the transactions of KIP-890, producers do not add their partitions in advance. A cluster serves them more slowly.
     let transactions = if context.broker().capabilities().admits_transactions { 1 } else { 2 };
     [
         // Groups of KIP-848.

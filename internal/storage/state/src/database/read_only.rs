@@ -269,6 +269,28 @@ impl ReadOnlyStateDb {
         }
     }
 
+    /// The stored partitions of an open transaction.
+    pub fn transaction_partitions(&self, id: &str) -> Result<Vec<OffsetKey>, StateError> {
+        transactions::partitions(&self.db, id).map_err(|failure| self.failed(failure))
+    }
+
+    /// Calls `show` with the transactional id, the group and the row of each pending offset, in the order of their arrival.
+    pub fn pending_offsets<E: From<StateError>>(
+        &self,
+        mut show: impl FnMut(&str, &str, OffsetRow) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if self.version < 6 {
+            return Ok(());
+        }
+        let failed = |error: rusqlite::Error| self.failed(error.into());
+        let mut select = self.db.prepare(transactions::ALL_PENDING).map_err(failed)?;
+        for pending in select.query_map([], transactions::pending_offset).map_err(failed)? {
+            let (id, group, row) = pending.map_err(failed)?;
+            show(&id, &group, row)?;
+        }
+        Ok(())
+    }
+
     /// Calls `show` with the rows of each share group, until it fails. Those of the empty group are the positions of schedules.
     pub fn shares<E: From<StateError>>(
         &self,

@@ -1,7 +1,7 @@
 //! The requests of the transaction store in SQL. Each function does one request in the caller's transaction.
 
 use ottla_lean::SortedSet;
-use ottla_records::{LeaderEpoch, Outcome, PartitionIndex, ProducerInstance, TimestampMs, TopicId};
+use ottla_records::{LeaderEpoch, Offset, Outcome, PartitionIndex, ProducerInstance, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, OffsetRow, TransactionChange, TransactionRow};
 use rusqlite::{Connection, Row, params};
 
@@ -11,6 +11,12 @@ use super::{
     offsets::topic_number_or_new,
     statements::run,
 };
+
+/// All pending offsets in the order of their arrival, for [`pending_offset`].
+pub(super) const ALL_PENDING: &str = "
+    SELECT offset_topics.id, partition_index, name, offset, leader_epoch, metadata, committed_at, transactions.id, groups.id
+    FROM pending_offsets JOIN transactions ON transactions.number = transaction_number
+    JOIN groups ON groups.number = group_number JOIN offset_topics ON offset_topics.number = topic_number ORDER BY arrival";
 
 /// At most `max` rows from the id `first` on.
 pub(crate) fn load(db: &Connection, first: &str, max: usize) -> Result<Vec<TransactionRow>, RequestError> {
@@ -62,6 +68,20 @@ pub(super) fn pending_groups(db: &Connection) -> Result<Vec<(String, String)>, R
          ORDER BY 1, 2",
     )?;
     Ok(select.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect::<Result<_, _>>()?)
+}
+
+/// The transactional id, the group and the offset in a row of [`ALL_PENDING`].
+pub(super) fn pending_offset(row: &Row<'_>) -> rusqlite::Result<(String, String, OffsetRow)> {
+    let offset = OffsetRow {
+        key: key(row)?,
+        topic_name: row.get(2)?,
+        offset: Offset(row.get(3)?),
+        leader_epoch: row.get::<_, Option<i32>>(4)?.map_or(LeaderEpoch::NONE, LeaderEpoch),
+        metadata: row.get(5)?,
+        committed_at: TimestampMs(row.get(6)?),
+        expires_at: None,
+    };
+    Ok((row.get(7)?, row.get(8)?, offset))
 }
 
 pub(super) fn change(db: &Connection, change: &TransactionChange) -> Result<(), RequestError> {
