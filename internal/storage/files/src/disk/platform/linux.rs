@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 
+use ottla_storage::OptionalCall;
 use rustix::{
     fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags, fadvise, fallocate, fstatfs, statx, syncfs},
     io::{Errno, ReadWriteFlags, preadv2, retry_on_intr},
@@ -28,7 +29,9 @@ impl System for Linux {
     }
 
     fn sync_file_system(&self, file: &File) -> io::Result<bool> {
-        if !fstatfs(file).is_ok_and(|found| SYNCING_FILE_SYSTEMS.contains(&(found.f_type as u32))) {
+        if !OptionalCall::Syncfs.is_allowed()
+            || !fstatfs(file).is_ok_and(|found| SYNCING_FILE_SYSTEMS.contains(&(found.f_type as u32)))
+        {
             return Ok(false);
         }
         match syncfs(file) {
@@ -38,6 +41,9 @@ impl System for Linux {
     }
 
     fn read_cached(&self, file: &File, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        if !OptionalCall::Preadv2.is_allowed() {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
         match preadv2(file, &mut [IoSliceMut::new(buf)], at, ReadWriteFlags::NOWAIT) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::WouldBlock.into()),
             read => Ok(read?),
@@ -49,7 +55,9 @@ impl System for Linux {
     }
 
     fn start_reading(&self, file: &File, at: u64, len: u64) -> io::Result<()> {
-        let Some(len) = NonZeroU64::new(len) else { return Ok(()) };
+        let Some(len) = NonZeroU64::new(len).filter(|_| OptionalCall::Fadvise64.is_allowed()) else {
+            return Ok(());
+        };
         match fadvise(file, at, Some(len), Advice::WillNeed) {
             Err(Errno::NOSYS | Errno::INVAL) => Ok(()),
             started => Ok(started?),
@@ -57,10 +65,15 @@ impl System for Linux {
     }
 
     fn evict(&self, file: BorrowedFd<'_>, at: u64, len: u64) {
-        let _ = fadvise(file, at, NonZeroU64::new(len), Advice::DontNeed);
+        if OptionalCall::Fadvise64.is_allowed() {
+            let _ = fadvise(file, at, NonZeroU64::new(len), Advice::DontNeed);
+        }
     }
 
     fn write_back(&self, file: &File, at: u64, len: u64, wait: bool) -> io::Result<()> {
+        if !OptionalCall::SyncFileRange.is_allowed() {
+            return Ok(());
+        }
         let waiting =
             if wait { libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER } else { 0 };
         let flags = libc::SYNC_FILE_RANGE_WRITE | waiting;
@@ -78,6 +91,9 @@ impl System for Linux {
     }
 
     fn allocate(&self, file: BorrowedFd<'_>, at: u64, len: u64) -> io::Result<bool> {
+        if !OptionalCall::Fallocate.is_allowed() {
+            return Ok(false);
+        }
         match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), at, len)) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
             allocated => Ok(allocated.map(|()| true)?),
@@ -85,13 +101,18 @@ impl System for Linux {
     }
 
     fn punch_hole(&self, file: BorrowedFd<'_>, len: u64) -> io::Result<()> {
+        if !OptionalCall::Fallocate.is_allowed() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         Ok(retry_on_intr(|| fallocate(file, flags, 0, len))?)
     }
 
     fn lower_priority(&self) {
         // On Linux, this affects only the calling thread. It still gets a tenth of a busy core.
-        let _ = rustix::process::nice(10);
+        if OptionalCall::Setpriority.is_allowed() {
+            let _ = rustix::process::nice(10);
+        }
     }
 
     fn mount_id(&self, path: &Path) -> Option<u64> {

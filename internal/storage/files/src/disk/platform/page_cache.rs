@@ -10,13 +10,12 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use ottla_storage::{OptionalCall, SYS_CACHESTAT};
 use rustix::{
     mm::{MapFlags, ProtFlags, mmap, munmap},
     param::page_size,
 };
 
-/// The number of `cachestat`, which Linux has since version 6.5.
-const SYS_CACHESTAT: libc::c_long = 451;
 /// The most pages in one call of `mincore`.
 const MAPPED_PAGES: usize = 1024;
 
@@ -38,7 +37,7 @@ pub(super) fn contains(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
 
 /// The number of cached pages in a range; 0 if the system does not tell.
 fn count_pages(file: BorrowedFd<'_>, at: u64, len: u64) -> u64 {
-    if LACKS_CACHESTAT.load(Ordering::Relaxed) {
+    if !OptionalCall::Cachestat.is_allowed() || LACKS_CACHESTAT.load(Ordering::Relaxed) {
         return 0;
     }
     let (range, mut counts) = ([at, len], [0_u64; 5]);
@@ -53,6 +52,9 @@ fn count_pages(file: BorrowedFd<'_>, at: u64, len: u64) -> u64 {
 
 /// Asks `mincore`, which costs three calls. It tells the truth only about files that the process may write.
 fn are_resident(file: BorrowedFd<'_>, at: u64, pages: usize) -> bool {
+    if !OptionalCall::Mincore.is_allowed() {
+        return false;
+    }
     let (states, len) = (&mut [0_u8; MAPPED_PAGES][..pages], pages * page_size());
     // SAFETY: the kernel chooses the address of the mapping, and nothing accesses it. `states` has a byte for each of its pages.
     let result = unsafe {
