@@ -5,6 +5,7 @@ import org.testcontainers.containers.output.ToStringConsumer;
 import org.testcontainers.images.builder.Transferable;
 import org.testcontainers.kafka.ConfluentKafkaContainer;
 import org.testcontainers.kafka.KafkaContainer;
+import org.testcontainers.redpanda.RedpandaContainer;
 import org.testcontainers.utility.DockerImageName;
 
 import java.io.IOException;
@@ -18,6 +19,8 @@ public class Brokers {
     static final DockerImageName APACHE = IMAGE.asCompatibleSubstituteFor("apache/kafka");
     static final DockerImageName CONFLUENT =
             IMAGE.asCompatibleSubstituteFor("confluentinc/cp-kafka");
+    static final DockerImageName REDPANDA =
+            IMAGE.asCompatibleSubstituteFor("redpandadata/redpanda");
     static final String SASL = "SASL_PLAINTEXT";
     static final String SCRAM = "SCRAM-SHA-256";
     static boolean hasFailed;
@@ -35,6 +38,7 @@ public class Brokers {
                 "PLAIN");
         check("deprecated class, PLAIN", withPlain(deprecated()), SASL, "PLAIN");
         check("ConfluentKafkaContainer, --add-scram", new WithScram(), SASL, SCRAM);
+        check("RedpandaContainer", new RedpandaContainer(REDPANDA));
         System.exit(hasFailed ? 1 : 0);
     }
 

@@ -2,6 +2,7 @@
 const { execFileSync } = require("node:child_process");
 const { readFileSync } = require("node:fs");
 const { KafkaContainer } = require("@testcontainers/kafka");
+const { RedpandaContainer } = require("@testcontainers/redpanda");
 const { Wait } = require("testcontainers");
 
 const TAGS = { KRaft: "8.0.0", ZooKeeper: "7.9.0" };
@@ -13,8 +14,8 @@ const SECURE = {
 };
 
 async function check(name, container, port, ...login) {
-  // Without a strategy, version 12.2.0 does not wait for the broker of any image.
-  container.withWaitStrategy(Wait.forListeningPorts());
+  // Without a strategy, version 12.2.0 of the Kafka module does not wait for the broker of any image.
+  if (container instanceof KafkaContainer) container.withWaitStrategy(Wait.forListeningPorts());
   let log = "";
   container.withLogConsumer((stream) => stream.on("data", (line) => (log += line)));
   try {
@@ -35,6 +36,7 @@ async function main() {
     const secured = new KafkaContainer(image).withSaslSslListener(SECURE);
     await check(`${mode}, withSaslSslListener`, secured, SECURE.port, "SASL_SSL", SECURE.sasl.mechanism);
   }
+  await check("Redpanda", new RedpandaContainer("localhost/ottla-kafka"), 9092);
   // The log of a failed container would keep the process alive.
   process.exit();
 }

@@ -18,6 +18,8 @@ use crate::{
 };
 
 const ZOOKEEPER_PORT: u16 = 2181;
+const REDPANDA_READY: &str =
+    "For tools that wait for Redpanda's log: Started Kafka API server. Successfully started Redpanda!";
 
 #[derive(Debug, Parser)]
 #[command(name = "ottla kafka-image")]
@@ -92,14 +94,19 @@ fn start(entry: Entry<'_>) -> ExitCode {
     warn(&findings.warnings);
     service::ignore_children();
     let peers = peers.map(Arc::new);
-    peers.iter().for_each(|it| it.watch(report));
+    if let Some(peers) = &peers {
+        peers.watch(report);
+        peers.decide();
+    }
     let held = peers.clone();
     let before_serving = move || held.iter().for_each(|it| it.before_serving());
     serve::serve(config, before_serving, |broker| {
         peers.iter().for_each(|it| it.serves(broker));
         warn(&ports.open());
         if let Entry::Redpanda(_) = entry {
-            STDOUT.say("For tools that wait for Redpanda's log: Successfully started Redpanda!");
+            // Redpanda logs to the standard error. Version 0.6.0 used the standard output.
+            STDERR.say(REDPANDA_READY);
+            STDOUT.say(REDPANDA_READY);
         }
     })
 }

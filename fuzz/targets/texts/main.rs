@@ -50,7 +50,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("jaas-file", |it| ottla_text::jaas::sections(&String::from_utf8_lossy(it)).is_ok()),
     Parser::new("scram-users", logins::scram_users),
     Parser::new("redpanda-properties", |it| {
-        ottla_image::fuzzing::bootstrap_properties(&String::from_utf8_lossy(it)).is_ok()
+        ottla_image::fuzzing::redpanda_properties("", &String::from_utf8_lossy(it)).is_ok()
     }),
 ];
 

@@ -154,7 +154,8 @@ def test_redpandas_command_registry_and_volume(host: Host) -> None:
     equal(run("curl", "-fsS", "http://localhost:18081/subjects").strip(), "[]")
     app = Container(host, "ottla-kafka", name="app")
     equal(app.shell("curl -fs http://broker:9644/v1/status/ready; curl -f broker:8081/subjects").strip(), '{"status":"ready"}[]')
-    app.shell("for it in 9644/v1/security/users 8081/api/v1/topics 9080/api/v1/topics; do ! curl -f broker:$it || exit 1; done")
+    app.shell("nc -z broker 8082")
+    app.shell("for it in 8082/topics 9644/v1/security/users 8081/api/v1/topics 9080/api/v1/topics; do ! curl -f broker:$it || exit 1; done")
     app.command = ["topic create orders --brokers broker:9092"]
     app.start()
     equal(app.wait_for_exit(), 0)

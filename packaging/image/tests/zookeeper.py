@@ -26,6 +26,7 @@ def check(host: Host, zookeeper: str) -> None:
     for _ in range(2):
         second.start()
         is_refused(second)
+        assert "Kafka Server started" not in second.log()
     first.wait_for_log(f"on second {OTHER_BROKER}")
 
     # The node of the killed container is still there.

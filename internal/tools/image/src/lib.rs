@@ -3,7 +3,7 @@
 //! Modules:
 //! - `start` has the order of the steps. Each step reads the `container`, changes the `settings`, and adds `findings`.
 //! - `sources` reads files, variables and flags. `bitnami` and `redpanda` have the rules of those images,
-//!   and `bootstrap_file` reads Redpanda's YAML. `ignored` removes the refused variables that the original image ignores.
+//!   and `yaml` and `redpanda_file` read Redpanda's files. `ignored` removes the refused variables that the original image ignores.
 //! - `listeners`, `nodes`, `data`, `users` and `security` each decide one matter, for all images.
 //! - `server_file` checks and writes the result, and `ports` opens the ports that only health checks use.
 //! - `peers` looks for other brokers while the broker runs, with the client of `zookeeper`. That module also stands in for the server.
@@ -13,7 +13,6 @@
 //! Invariant: a start that `prepare` refuses changes no file.
 
 mod bitnami;
-mod bootstrap_file;
 mod container;
 mod data;
 mod findings;
@@ -23,6 +22,7 @@ mod nodes;
 mod peers;
 mod ports;
 mod redpanda;
+mod redpanda_file;
 mod scram;
 mod security;
 mod server_file;
@@ -34,6 +34,7 @@ mod stored;
 mod tests;
 mod users;
 mod write_access;
+mod yaml;
 mod zookeeper;
 
 pub use container::Container;
@@ -50,7 +51,7 @@ pub use zookeeper::serve_as_zookeeper;
 #[doc(hidden)]
 pub mod fuzzing {
     pub use crate::{
-        bootstrap_file::parse as bootstrap_properties, scram::parse as scram_users,
+        scram::parse as scram_users, yaml::parse as redpanda_properties,
         zookeeper::parse_frames as zookeeper_frames,
     };
 }

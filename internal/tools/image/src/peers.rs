@@ -2,17 +2,15 @@
 //!
 //! All brokers write to one node, and poll it. A broker first writes a greeting. Any other message that it reads later comes from
 //! a running broker, so the node of a removed container means nothing. Of two brokers, one that has no data stops, unless
-//! the other has none either and started later. A broker that stays warns.
+//! the other has none either and is behind it. A broker that still decides is behind one that has decided, and otherwise the later
+//! start is behind. A broker that stays warns.
 //!
-//! Invariant: a start never waits for a ZooKeeper that has not answered.
+//! Invariant: a new broker listens only after it has decided. It waits for a limited time, because its ZooKeeper may never answer.
 
 use std::{
     convert::Infallible,
     io,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     thread,
     time::Duration,
 };
@@ -28,8 +26,12 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(100);
-/// How long a new broker waits for the answer of a broker whose message it has found.
-const ANSWER_WAIT: Duration = Duration::from_millis(500);
+/// How many polls a new broker waits for one that has greeted at the same time.
+const POLLS_IF_ALONE: u32 = 3;
+/// How many polls a new broker waits for the answer of a broker whose message it has found.
+const POLLS_FOR_ANSWER: u32 = 20;
+/// Precedes the name in a message. Version 0.6.0 takes it for a part of the name.
+const UNDECIDED: &str = "(starting) ";
 const SERVERS_MAX: usize = 9;
 const REMEMBERED_MAX: usize = 100;
 
@@ -51,16 +53,40 @@ pub struct Peers {
     /// A refusal holds this lock, so that a refused broker does not begin to serve.
     stage: Mutex<Stage>,
     has_records: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
-    expects_answer: AtomicBool,
+    search: Mutex<Search>,
     reported: Mutex<Vec<Rank>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
+    Deciding,
     Starting,
     Serving,
     /// The broker never stops for another one, even if its topics are deleted later.
     HasData,
+}
+
+/// How far the search for other brokers has come, on the best server.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+enum Search {
+    NoServer,
+    NameKnown,
+    Greeted,
+    Finished,
+}
+
+impl Search {
+    /// How long a new broker waits in all.
+    fn patience(self) -> Duration {
+        Duration::from_secs(match self {
+            // The user may have removed ZooKeeper's service.
+            Self::NoServer => 2,
+            // Apache's ZooKeeper needs some seconds to start.
+            Self::NameKnown => 15,
+            Self::Greeted => 20,
+            Self::Finished => 0,
+        })
+    }
 }
 
 /// Identifies a process. The lower one started first.
@@ -73,6 +99,7 @@ struct Rank {
 struct Message {
     is_greeting: bool,
     has_data: bool,
+    is_deciding: bool,
     rank: Rank,
     name: String,
 }
@@ -92,10 +119,10 @@ impl Peers {
             path: format!("/ottla-brokers:{}", root.trim_end_matches('/').replace('/', ":")),
             name,
             rank: Rank { started_ms: SystemClock::new().wall().0, random },
-            stage: Mutex::new(if new_data.is_some() { Stage::Starting } else { Stage::HasData }),
+            stage: Mutex::new(if new_data.is_some() { Stage::Deciding } else { Stage::HasData }),
             new_data,
             has_records: OnceLock::new(),
-            expects_answer: AtomicBool::new(false),
+            search: Mutex::new(Search::NoServer),
             reported: Mutex::default(),
         }
     }
@@ -106,12 +133,15 @@ impl Peers {
             let (peers, report) = (self.clone(), report.clone());
             // The start has warned of other brokers already.
             let _ = thread::Builder::new().name("zookeeper".into()).spawn(move || {
+                // The name `localhost` always exists, so it is no sign of a server.
+                let found =
+                    if server.starts_with("localhost:") { Search::NoServer } else { Search::NameKnown };
                 let mut dialer = Dialer::new(&server);
                 loop {
-                    let mut session = dialer.next_session();
-                    if peers.greet(&mut session).is_ok() {
+                    let mut session = dialer.next_session(|| peers.reach(found));
+                    if let Ok(polls) = peers.greet(&mut session) {
                         dialer = Dialer::new(&server);
-                        let _ = peers.listen(&mut session, &report);
+                        let _ = peers.listen(&mut session, polls, &report);
                         thread::park_timeout(POLL);
                     }
                 }
@@ -119,15 +149,24 @@ impl Peers {
         }
     }
 
-    /// Call it before the broker accepts a client, and [`serves`](Self::serves) as soon as possible afterwards.
-    pub fn before_serving(&self) {
+    /// Waits until no other broker has objected. Call it after [`watch`](Self::watch), and before the broker listens.
+    pub fn decide(&self) {
         if self.new_data.is_none() {
             return;
         }
-        if self.expects_answer.load(Ordering::Relaxed) {
-            thread::park_timeout(ANSWER_WAIT);
+        let mut waited = Duration::ZERO;
+        while waited < self.search.lock().patience() {
+            thread::park_timeout(POLL);
+            waited += POLL;
         }
-        *self.stage.lock() = Stage::Serving;
+        *self.stage.lock() = Stage::Starting;
+    }
+
+    /// Call it before the broker accepts a client, and [`serves`](Self::serves) as soon as possible afterwards.
+    pub fn before_serving(&self) {
+        if self.new_data.is_some() {
+            *self.stage.lock() = Stage::Serving;
+        }
     }
 
     pub fn serves(&self, broker: &Arc<Broker>) {
@@ -139,20 +178,35 @@ impl Peers {
         self.has_records.get_or_init(|| Box::new(has_records));
     }
 
-    fn greet(&self, session: &mut Session) -> io::Result<()> {
-        if session.read(&self.path)?.is_some_and(|data| self.parse_other(&data).is_some()) {
-            self.expects_answer.store(true, Ordering::Relaxed);
-        }
-        let has_data = self.has_data(&mut self.stage.lock());
-        self.write(session, true, has_data)
+    fn reach(&self, reached: Search) {
+        let mut search = self.search.lock();
+        *search = reached.max(*search);
     }
 
-    fn listen(&self, session: &mut Session, report: &dyn Fn(Meeting)) -> io::Result<Infallible> {
+    /// Returns the number of polls after which the search is finished.
+    fn greet(&self, session: &mut Session) -> io::Result<u32> {
+        let expects_answer = session.read(&self.path)?.is_some_and(|data| self.parse_other(&data).is_some());
+        let has_data = self.has_data(&mut self.stage.lock());
+        self.write(session, true, has_data)?;
+        self.reach(Search::Greeted);
+        Ok(if expects_answer { POLLS_FOR_ANSWER } else { POLLS_IF_ALONE })
+    }
+
+    fn listen(
+        &self,
+        session: &mut Session,
+        mut polls: u32,
+        report: &dyn Fn(Meeting),
+    ) -> io::Result<Infallible> {
         loop {
+            match polls.checked_sub(1) {
+                Some(fewer) => polls = fewer,
+                None => self.reach(Search::Finished),
+            }
             thread::park_timeout(POLL);
             match session.read(&self.path)?.map(|data| self.parse_other(&data)) {
                 // The node has ended with the session that created it, and may have had an unread message.
-                None => self.greet(session)?,
+                None => polls = self.greet(session)?.max(polls),
                 Some(None) => {}
                 Some(Some(other)) => {
                     let has_data = self.meet(&other, report);
@@ -171,7 +225,7 @@ impl Peers {
         let mut stage = self.stage.lock();
         if let Some(stored) = &self.new_data
             && !self.has_data(&mut stage)
-            && (other.has_data || other.rank < self.rank)
+            && (other.has_data || (other.is_deciding, other.rank) < (*stage == Stage::Deciding, self.rank))
         {
             // Without the mark, the next start only warns.
             let _ = stored.set_unused(true);
@@ -202,18 +256,25 @@ impl Peers {
 
     fn write(&self, session: &mut Session, is_greeting: bool, has_data: bool) -> io::Result<()> {
         let Rank { started_ms, random } = self.rank;
-        let text = format!("{is_greeting} {has_data} {started_ms} {random} {}", self.name);
+        let mark = if *self.stage.lock() == Stage::Deciding { UNDECIDED } else { "" };
+        let text = format!("{is_greeting} {has_data} {started_ms} {random} {mark}{}", self.name);
         session.write(&self.path, text.as_bytes())
     }
 
     /// `None` for this broker's own message, and for any other text.
     fn parse_other(&self, data: &[u8]) -> Option<Message> {
         let mut words = str::from_utf8(data).ok()?.splitn(5, ' ');
+        let is_greeting = words.next()?.parse().ok()?;
+        let has_data = words.next()?.parse().ok()?;
+        let rank = Rank { started_ms: words.next()?.parse().ok()?, random: words.next()?.parse().ok()? };
+        let name = words.next()?;
+        let is_deciding = name.starts_with(UNDECIDED);
         let message = Message {
-            is_greeting: words.next()?.parse().ok()?,
-            has_data: words.next()?.parse().ok()?,
-            rank: Rank { started_ms: words.next()?.parse().ok()?, random: words.next()?.parse().ok()? },
-            name: words.next()?.into(),
+            is_greeting,
+            has_data,
+            is_deciding,
+            rank,
+            name: name.trim_start_matches(UNDECIDED).into(),
         };
         (message.rank != self.rank).then_some(message)
     }

@@ -1,15 +1,16 @@
-//! The flags and cluster properties of `redpanda start`.
+//! The flags and properties of `redpanda start`.
 
 use ottla_server::config::ConfiguredUser;
 
 use crate::{
-    bootstrap_file::{self, Property, Value},
     container::Container,
     findings::Findings,
+    redpanda_file::NodeFile,
     settings::{Origin, Settings},
+    yaml::{self, Property, Value},
 };
 
-pub const ADMIN_PORT: u16 = 9644;
+const BOOTSTRAP_FILE: &str = "/etc/redpanda/.bootstrap.yaml";
 const NODE_FILE: &str = "/etc/redpanda/redpanda.yaml";
 const BOOTSTRAP_USER: &str = "RP_BOOTSTRAP_USER";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -40,17 +41,18 @@ pub fn live_redpanda_setting(property: &str) -> Option<&'static str> {
 }
 
 pub fn read(container: &Container, arguments: &[String], findings: &mut Findings) -> Settings {
-    let flags = Flags::parse(container, arguments);
+    let mut flags = Flags::parse(container, arguments);
     let mut properties = Properties::default();
-    let file = flags.values("--config").last().unwrap_or(NODE_FILE);
-    if container.may_have(file) {
-        findings.refuse(format!(
-            "Ottla does not read {file}, which may have security settings. Remove the mount, and use flags such as --kafka-addr"
-        ));
-    }
-    if container.may_have(bootstrap_file::PATH) {
-        properties.read_file(container, findings);
-    }
+    let path = flags.values("--config").last().unwrap_or(NODE_FILE);
+    let file = NodeFile::new(path, read_file(container, path, findings), findings);
+    // Redpanda ignores a property outside its sections, but the user may rely on it.
+    let (protective, strays): (Vec<_>, Vec<_>) =
+        file.strays.into_iter().partition(|it| may_protect(&it.name));
+    properties.ignored.extend(strays.into_iter().map(|it| it.name));
+    properties.set_all(path, protective, findings);
+    properties.set_all(path, file.properties, findings);
+    properties.set_all(BOOTSTRAP_FILE, read_file(container, BOOTSTRAP_FILE, findings), findings);
+    flags.addresses_of_file = file.addresses;
     for assignment in flags.values("--set") {
         let (name, value) = assignment.trim_matches(QUOTES).split_once('=').unwrap_or((assignment, ""));
         let origin = Origin::Flag(format!("--set {name}"));
@@ -82,12 +84,12 @@ pub fn read(container: &Container, arguments: &[String], findings: &mut Findings
 
 /// Without a command, Redpanda's image starts Redpanda, whereas this one starts as Apache's does.
 pub fn report_unread_file(container: &Container, findings: &mut Findings) {
-    if !container.has(bootstrap_file::PATH) {
+    if !container.has(BOOTSTRAP_FILE) {
         return;
     }
     let (mut properties, mut faults) = (Properties::default(), Findings::default());
-    properties.read_file(container, &mut faults);
-    let advice = format!("the broker reads {} only with `command: redpanda start`", bootstrap_file::PATH);
+    properties.set_all(BOOTSTRAP_FILE, read_file(container, BOOTSTRAP_FILE, &mut faults), &mut faults);
+    let advice = format!("the broker reads {BOOTSTRAP_FILE} only with `command: redpanda start`");
     match properties.has_sasl
         || properties.settings.get("authorizer.class.name").is_some()
         || !faults.conclude()
@@ -118,11 +120,20 @@ pub fn users(
     listeners.iter().map(|listener| ConfiguredUser::plain_and_scram(listener, name, password)).collect()
 }
 
+/// A missing file has no properties.
+fn read_file(container: &Container, path: &str, findings: &mut Findings) -> Vec<Property> {
+    if !container.may_have(path) {
+        return Vec::new();
+    }
+    findings.require(container.read(path).and_then(|text| yaml::parse(path, &text))).unwrap_or_default()
+}
+
 const QUOTES: [char; 2] = ['"', '\''];
 
 struct Flags<'a> {
     container: &'a Container,
     values: Vec<(&'a str, String)>,
+    addresses_of_file: Vec<(&'static str, String)>,
 }
 
 /// An element of a list such as `inside://kafka:9092,localhost`.
@@ -144,18 +155,23 @@ impl<'a> Flags<'a> {
                 value.extend([" ", word]);
             }
         }
-        Self { container, values }
+        Self { container, values, addresses_of_file: Vec::new() }
     }
 
     fn values(&self, flag: &'a str) -> impl Iterator<Item = &str> {
         self.values.iter().filter(move |(name, _)| *name == flag).map(|(_, value)| value.trim())
     }
 
-    /// The addresses of a flag, or else those of its variable.
+    /// The addresses of a flag, or else those of its variable, or else those of the file.
     fn addresses(&self, flag: &'a str, variable: &str, usual_port: &'a str) -> Vec<Address<'_>> {
         let mut lists = Vec::from_iter(self.values(flag));
         if lists.is_empty() {
             lists.extend(self.container.variable(variable));
+        }
+        if lists.is_empty() {
+            lists.extend(
+                self.addresses_of_file.iter().filter(|(name, _)| *name == flag).map(|(_, it)| it.as_str()),
+            );
         }
         let elements =
             lists.into_iter().flat_map(|list| list.split([',', ' ', '"', '\''])).filter(|it| !it.is_empty());
@@ -176,10 +192,9 @@ struct Properties {
 }
 
 impl Properties {
-    fn read_file(&mut self, container: &Container, findings: &mut Findings) {
-        let all = container.read(bootstrap_file::PATH).and_then(|text| bootstrap_file::parse(&text));
-        for Property { line, name, value } in findings.require(all).unwrap_or_default() {
-            self.set(&name, &value, Origin::File { path: bootstrap_file::PATH.into(), line }, findings);
+    fn set_all(&mut self, path: &str, all: Vec<Property>, findings: &mut Findings) {
+        for Property { line, name, value } in all {
+            self.set(&name, &value, Origin::File { path: path.into(), line }, findings);
         }
     }
 
@@ -190,16 +205,14 @@ impl Properties {
                 let elements = text.split([',', '[', ']']).map(|it| it.trim().trim_matches(QUOTES));
                 (text.trim().into(), elements.filter(|it| !it.is_empty()).collect())
             }
-            Value::List(all) => (all.join(","), all.iter().map(String::as_str).collect()),
-            Value::Nested(words)
-                if may_protect(name) || matters(name) || words.iter().any(|it| matters(it)) =>
-            {
+            _ if !value.is_nested() => (value.words().join(","), value.words()),
+            _ if may_protect(name) || matters(name) || value.words().into_iter().any(matters) => {
                 return findings.refuse(format!(
                     "{origin}: Ottla cannot read the nested value of {}. Write each property at the start of a line",
                     name.escape_debug()
                 ));
             }
-            Value::Nested(_) => return self.ignored.push(name.into()),
+            _ => return self.ignored.push(name.into()),
         };
         let switch = boolean(&value);
         let is_off = switch == Some(false) || value.eq_ignore_ascii_case("none");

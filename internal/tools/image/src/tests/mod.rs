@@ -2,6 +2,7 @@
 
 mod data;
 mod peers;
+mod redpanda_file;
 mod security;
 mod settings;
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::Setup;
-use crate::{Meeting, serve_as_zookeeper, zookeeper::Session};
+use crate::{Meeting, Peers, serve_as_zookeeper, zookeeper::Session};
 
 const STATE: &str = "/var/lib/kafka/data/state.db";
 
@@ -34,6 +34,10 @@ impl Watcher {
         let peers = Arc::new(setup.launch().start.peers.unwrap());
         peers.before_serving();
         peers.count_records_with(has_records);
+        Self::watch(&peers)
+    }
+
+    fn watch(peers: &Arc<Peers>) -> Self {
         let (sender, meetings) = mpsc::channel();
         peers.watch(move |meeting| {
             let is_refusal = matches!(meeting, Meeting::Refusal(_));
@@ -69,6 +73,35 @@ fn the_later_of_two_new_brokers_is_refused_again_after_a_restart() {
     let [_a, restarted] = setups.map(|it| it.file(STATE, ""));
     assert!(!Watcher::start(&restarted, false).stays_beside("a"));
     assert!(a.stays_beside("b"));
+}
+
+#[test]
+fn a_broker_that_still_decides_yields_to_a_later_one_that_has_decided() {
+    let address = zookeeper();
+    let setups = [broker("a", &address), broker("b", &address)];
+    let deciding = Arc::new(setups[0].launch().start.peers.unwrap());
+    thread::park_timeout(Duration::from_millis(5));
+    let decided = Arc::new(setups[1].launch().start.peers.unwrap());
+    let b = Watcher::watch(&decided);
+    decided.decide();
+    assert!(!Watcher::watch(&deciding).stays_beside("b"));
+    assert!(b.stays_beside("a"));
+}
+
+#[test]
+fn a_new_broker_decides_only_after_its_greeting() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let setup = broker("a", &address.to_string());
+    let peers = Arc::new(setup.launch().start.peers.unwrap());
+    let _a = Watcher::watch(&peers);
+    thread::spawn(move || {
+        thread::park_timeout(Duration::from_millis(200));
+        serve_as_zookeeper(&listener);
+    });
+    peers.decide();
+    let greeting = Session::open(&[address]).unwrap().read("/ottla-brokers:").unwrap().unwrap();
+    assert!(greeting.ends_with(b"(starting) the broker 1 on a"));
 }
 
 #[test]

@@ -139,9 +139,6 @@ fn redpandas_security_is_honoured_or_refused() {
     assert_eq!(started.users(), ["plaintext ann:a"]);
     assert_eq!([started.get("super.users"), started.get(EVERYONE)], [Some("User:ann;User:bob"), None]);
     assert!(started.start.config.listeners.iter().all(|it| it.protocol.sasl));
-    setup
-        .file("/etc/redpanda/redpanda.yaml", "")
-        .refuses(Entry::Redpanda(&[]), &["does not read /etc/redpanda/redpanda.yaml"]);
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn bitnamis_variables_become_settings() {
     let started =
         setup.with(&both).with(&["KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093"]).launch();
     assert_eq!([started.get("num.partitions"), started.get("log.retention.ms")], [Some("3"), Some("-1")]);
-    assert_eq!(started.start.ports, HealthPorts { controllers: vec![9093], redpanda_admin: None });
+    assert_eq!(started.start.ports, HealthPorts { controllers: vec![9093], is_redpanda: false });
 }
 
 #[test]

@@ -28,14 +28,16 @@ impl Dialer {
         Self { server: server.into(), pause: FIRST_PAUSE, has_dialled: false }
     }
 
-    /// Tries until it succeeds. The pauses grow, also from one call to the next.
-    pub fn next_session(&mut self) -> Session {
+    /// Tries until it succeeds. The pauses grow, also from one call to the next. `on_found` runs when the server's name is known.
+    pub fn next_session(&mut self, on_found: impl Fn()) -> Session {
         loop {
             if self.has_dialled {
                 thread::park_timeout(self.pause);
             }
             self.has_dialled = true;
-            if let Ok(session) = Session::open(&self.addresses()) {
+            let addresses = self.addresses();
+            on_found();
+            if let Ok(session) = Session::open(&addresses) {
                 return session;
             }
         }
