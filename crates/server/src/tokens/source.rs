@@ -1,6 +1,7 @@
-//! Reads the keys of the identity provider from a file or an HTTPS address. No other address is contacted.
+//! Reads the keys of the identity provider from a file or an HTTPS address. No other address is contacted, except for a proxy.
 
 use std::{
+    env,
     ffi::OsString,
     fmt,
     fs::File,
@@ -10,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_outbound::{CertificateDer, HttpClient, HttpError, TrustError, Uri, trusted};
+use ottla_outbound::{CertificateDer, HttpClient, HttpError, Proxies, TrustError, Uri, trusted};
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
 
@@ -58,7 +59,9 @@ impl Source {
             if !address.parse().is_ok_and(|uri: Uri| uri.host().is_some_and(|host| !host.is_empty())) {
                 return Err(SourceError::Address);
             }
-            return Ok(Self::https(address, trusted(None)?));
+            let variables = env::vars_os()
+                .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+            return Ok(Self::https(address, trusted(None)?, &Vec::from_iter(variables)));
         }
         let path = rest.strip_prefix("//localhost").or_else(|| rest.strip_prefix("//")).unwrap_or(rest);
         if !scheme.eq_ignore_ascii_case("file") || !path.starts_with('/') {
@@ -67,8 +70,9 @@ impl Source {
         Ok(Self::File(OsString::from_vec(percent_decode_str(path).collect()).into()))
     }
 
-    fn https(address: &str, roots: Vec<CertificateDer<'static>>) -> Self {
-        Self::Https(address.into(), HttpClient::new(roots, TIMEOUT, DOCUMENT_BYTES_MAX))
+    fn https(address: &str, roots: Vec<CertificateDer<'static>>, variables: &[(String, String)]) -> Self {
+        let client = HttpClient::new(roots, TIMEOUT, DOCUMENT_BYTES_MAX);
+        Self::Https(address.into(), client.with_proxies(Proxies::new(variables, &[])))
     }
 
     /// Reads the keys. Waits for the disk or the server.
@@ -126,7 +130,7 @@ impl fmt::Debug for Source {
 mod tests {
     use std::{
         io::{BufRead, BufReader, Write},
-        net::TcpListener,
+        net::{TcpListener, TcpStream},
         sync::Arc,
         thread,
     };
@@ -165,7 +169,12 @@ mod tests {
     }
 
     /// Answers one request on the loopback interface, with a certificate of its own. Returns what a client reads.
-    fn answer(head: &str, body: Vec<u8>, is_trusted: bool) -> Result<Keys, SourceError> {
+    fn answer(
+        head: &str,
+        body: Vec<u8>,
+        is_trusted: bool,
+        variables: &[(String, String)],
+    ) -> Result<Keys, SourceError> {
         let certificate = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
         let other = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der()));
@@ -193,17 +202,46 @@ mod tests {
         });
         let trusted = if is_trusted { certificate.cert } else { other.cert };
         let roots = vec![trusted.der().clone()];
-        let keys = Source::https(&format!("https://localhost:{port}/keys"), roots).read();
+        let keys = Source::https(&format!("https://localhost:{port}/keys"), roots, variables).read();
         server.join().unwrap();
         keys
     }
 
     #[test]
+    fn a_proxy_is_asked_first() {
+        for status in [200, 403] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let variables =
+                [("https_proxy".into(), format!("http://me:secret@{}", listener.local_addr().unwrap()))];
+            let (sender, heads) = std::sync::mpsc::channel();
+            thread::spawn(move || {
+                let mut client = listener.accept().unwrap().0;
+                let lines = BufReader::new(&client).lines().map(Result::unwrap);
+                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
+                sender.send(head.clone()).unwrap();
+                write!(client, "HTTP/1.1 {status} -\r\n\r\n").unwrap();
+                if status == 200 {
+                    let server = TcpStream::connect(head.split(' ').nth(1).unwrap()).unwrap();
+                    thread::scope(|scope| {
+                        scope.spawn(|| io::copy(&mut &client, &mut &server));
+                        let _ = io::copy(&mut &server, &mut &client);
+                    });
+                }
+            });
+            // The server takes only one connection.
+            let document = Issuer::new("k1").document().into_bytes();
+            assert!(answer("200 OK", document, true, &variables).unwrap().has_id("k1"));
+            let head = heads.try_recv().unwrap();
+            assert!(head.starts_with("CONNECT localhost:") && head.contains("Basic bWU6c2VjcmV0"), "{head}");
+        }
+    }
+
+    #[test]
     fn a_server_is_asked() {
         let document = Issuer::new("k1").document().into_bytes();
-        assert!(answer("200 OK", document.clone(), true).unwrap().has_id("k1"));
+        assert!(answer("200 OK", document.clone(), true, &[]).unwrap().has_id("k1"));
         let refused = |head: &str, body: Vec<u8>, is_trusted| {
-            answer(head, body, is_trusted).map(drop).unwrap_err().to_string()
+            answer(head, body, is_trusted, &[]).map(drop).unwrap_err().to_string()
         };
         let untrusted = refused("200 OK", document.clone(), false);
         assert!(untrusted.contains("certificate"), "{untrusted}");

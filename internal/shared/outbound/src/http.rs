@@ -1,6 +1,6 @@
 //! Gets small documents and posts data over HTTP, within limits of time and size.
 //!
-//! Only the address in the URL is contacted: there are no redirects and no proxies. Each request has its own connection.
+//! There are no redirects, and no proxies unless the caller asks for them. Each request has its own connection.
 
 use std::{
     error::Error,
@@ -26,11 +26,12 @@ use tokio::{
     runtime::Builder,
     sync::watch,
     task::AbortHandle,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 use tower_service::Service;
 
 use crate::{
+    proxy::Proxies,
     tls::{TrustError, tls_config, trusted},
     verify::CertificateFault,
 };
@@ -60,6 +61,7 @@ impl Drop for Connection {
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     tls: Arc<ClientConfig>,
+    proxies: Option<Arc<Proxies>>,
     timeout: Duration,
     body_bytes_max: usize,
     is_cancelled: watch::Sender<bool>,
@@ -120,6 +122,7 @@ impl HttpClient {
     pub fn new(roots: Vec<CertificateDer<'static>>, timeout: Duration, body_bytes_max: usize) -> Self {
         Self {
             tls: Arc::new(tls_config(roots)),
+            proxies: None,
             timeout,
             body_bytes_max,
             is_cancelled: watch::Sender::new(false),
@@ -130,6 +133,12 @@ impl HttpClient {
     pub fn for_url(url: &str, timeout: Duration, body_bytes_max: usize) -> Result<Self, UrlError> {
         let roots = if check_url(url)?.scheme_str() == Some("https") { trusted(None)? } else { Vec::new() };
         Ok(Self::new(roots, timeout, body_bytes_max))
+    }
+
+    /// Sends the requests for `https` through these proxies. If a proxy fails, the client connects directly.
+    #[must_use]
+    pub fn with_proxies(self, proxies: Proxies) -> Self {
+        Self { proxies: Some(Arc::new(proxies)), ..self }
     }
 
     /// Sends a GET request. It runs on the caller's runtime.
@@ -209,6 +218,24 @@ impl HttpClient {
     }
 
     async fn connect(&self, uri: Uri) -> Result<Stream, HttpError> {
+        let proxies = self.proxies.as_ref().filter(|_| uri.scheme_str() == Some("https"));
+        let Some(tunnel) = proxies.and_then(|it| it.tunnel(&uri)) else {
+            return self.connect_directly(uri).await;
+        };
+        let tunneling = HttpsConnector::from((tunnel, self.tls.clone())).call(uri.clone());
+        let why = match timeout(self.timeout / 2, tunneling).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => not_connected(error).to_string(),
+            Err(_) => "no response".into(),
+        };
+        // Version 0.6.0 ignored proxies, so a variable may name one that cannot reach this server.
+        self.connect_directly(uri).await.map_err(|error| HttpError::NotConnected {
+            why: format!("through the proxy: {why}; without it: {error}"),
+            certificate: error.certificate_fault(),
+        })
+    }
+
+    async fn connect_directly(&self, uri: Uri) -> Result<Stream, HttpError> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         // The connector divides this time among the addresses of the host.

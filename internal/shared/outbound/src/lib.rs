@@ -9,6 +9,7 @@
 //! | `presented` | reads the certificates of a server for a report |
 //! | `tls` | the trusted authorities, and the TLS configuration of a client |
 //! | `http` | HTTP requests with small responses |
+//! | `proxy` | the variables for proxies |
 //!
 //! Kafka connections are not here. `ottla-client` is published, so it cannot depend on this crate.
 
@@ -19,6 +20,7 @@ mod http;
 mod keystore;
 mod pem;
 mod presented;
+mod proxy;
 mod tls;
 mod verify;
 
@@ -28,6 +30,7 @@ pub use hyper::{Uri, header};
 pub use keystore::{Keystore, KeystoreError, Passwords};
 pub use pem::{Pem, PemError, read_file, to_pem};
 pub use presented::presented_certificates;
+pub use proxy::Proxies;
 pub use rustls::pki_types::{CertificateDer, UnixTime};
 pub use tls::{TrustError, tls_builder, tls_config, trusted, trusted_certificates};
 pub use verify::{CertificateFault, ClientVerifier, ServerVerifier};

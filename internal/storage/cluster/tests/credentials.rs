@@ -29,6 +29,9 @@ async fn answer(mut client: TcpStream, issuer: Issuer) -> std::io::Result<usize>
         _ if line.contains("/events/") => {
             (200, ["old-token", "new-token"].into_iter().filter(|it| head.contains(it)).collect())
         }
+        _ if line.contains("/container ") && !head.contains("authorization: test\r\n") => {
+            (401, String::new())
+        }
         Issuer::Fails => (503, String::new()),
         Issuer::Hangs => std::future::pending().await,
         Issuer::Gives(_) if line.contains("/api/token") || line.contains("credentials/ ") => {
@@ -36,6 +39,9 @@ async fn answer(mut client: TcpStream, issuer: Issuer) -> std::io::Result<usize>
         }
         Issuer::Gives(token) if line.contains("/oauth2/") => {
             (200, format!(r#"{{"access_token": "{token}", "expires_in": 200}}"#))
+        }
+        Issuer::Gives(token) if line.contains("/identity?") => {
+            (200, format!(r#"{{"access_token": "{token}", "expires_on": "1"}}"#))
         }
         Issuer::Gives(token) => (
             200,
@@ -55,6 +61,7 @@ async fn check(scheme: &str, names: &[&str]) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, file) =
         (format!("http://{}", listener.local_addr().unwrap()), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, "test").unwrap();
     let issuer = Arc::new(Mutex::new(Issuer::Gives("old-token")));
     let current = issuer.clone();
     spawn(async move {
@@ -65,7 +72,9 @@ async fn check(scheme: &str, names: &[&str]) {
     let endpoints =
         ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT", "AZURE_STORAGE_ENDPOINT", "AZURE_AUTHORITY_HOST"];
     let value = |name: &str| match name {
-        _ if endpoints.contains(&name) || name.ends_with("_URI") => url.clone(),
+        _ if endpoints.contains(&name) => url.clone(),
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI" => format!("{url}/container"),
+        "IDENTITY_ENDPOINT" => format!("{url}/identity"),
         _ if name.ends_with("_FILE") => file.path().display().to_string(),
         _ => "test".into(),
     };
@@ -96,6 +105,8 @@ async fn credentials_stay_in_use_while_their_renewal_fails() {
     tokio::join!(
         check("s3", &[]),
         check("s3", &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]),
+        check("s3", &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN"]),
+        check("az", &["IDENTITY_ENDPOINT", "IDENTITY_HEADER"]),
         check("az", &["AZURE_CLIENT_SECRET"]),
         check("az", &["AZURE_FEDERATED_TOKEN_FILE"]),
     );

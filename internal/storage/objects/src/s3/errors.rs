@@ -10,6 +10,8 @@ use ottla_storage::ObjectError;
 const QUOTES: [&str; 4] = ["&#39;", "&#34;", "&apos;", "&quot;"];
 const REDIRECTED: &str =
     "the store redirects to another address; AWS_REGION and AWS_ENDPOINT_URL must name the bucket's region";
+const NO_SESSION: &str =
+    "AccessDenied: S3 Express needs the permission s3express:CreateSession for the bucket";
 
 /// The statuses with which a store, or a proxy before it, asks for a later attempt. Each provider has its own codes for them.
 const BUSY_STATUSES: [&str; 4] =
@@ -73,6 +75,9 @@ pub(super) fn refuses_parameter(error: &StoreError) -> bool {
 pub(super) fn failed(error: StoreError) -> ObjectError {
     if mentions(&error, &["redirect without LOCATION", "301 Moved Permanently", "307 Temporary Redirect"]) {
         return ObjectError::Failed(REDIRECTED.into());
+    }
+    if mentions(&error, &["CreateSession request"]) && mentions(&error, &["<Code>AccessDenied<"]) {
+        return ObjectError::Failed(NO_SESSION.into());
     }
     let text = error.to_string();
     let between = |open: &str, close: &str| Some(text.split_once(open)?.1.split_once(close)?.0);

@@ -70,8 +70,12 @@ pub(super) fn azure(
         .filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric()))
         .ok_or_else(|| wrong("set AZURE_STORAGE_ACCOUNT to the name of the storage account"))?;
     let is_set = |(name, _): &AzureVariable| variable(options, name).is_some();
+    // Container Apps and App Service set both variables. `object_store` reads the second from the process. Azure Arc sets only the
+    // first, and has another protocol.
+    let identity =
+        variable(options, "IDENTITY_HEADER").map_or(Ok(None), |_| url(options, "IDENTITY_ENDPOINT"))?;
     let (login, variables) = (AZURE_LOGINS.into_iter().find(|(_, variables)| variables.iter().all(is_set)))
-        .or(options.uses_instance_role.then_some(("managed_identity", &[CLIENT])))
+        .or((identity.is_some() || options.uses_instance_role).then_some(("managed_identity", &[CLIENT])))
         .ok_or_else(|| {
             wrong(
                 "the bucket needs credentials: set AZURE_STORAGE_KEY, or in Azure \
@@ -88,6 +92,7 @@ pub(super) fn azure(
     let urls = [
         (AzureConfigKey::Endpoint, url(options, "AZURE_STORAGE_ENDPOINT")?),
         (AzureConfigKey::AuthorityHost, url(options, "AZURE_AUTHORITY_HOST")?),
+        (AzureConfigKey::MsiEndpoint, identity),
     ];
     for (key, value) in variables.iter().map(|(name, key)| (*key, variable(options, name))).chain(urls) {
         if let Some(value) = value {

@@ -3,6 +3,7 @@
 
 mod checksum;
 mod clouds;
+mod container_token;
 pub(crate) mod errors;
 mod listing;
 mod logins;
@@ -49,11 +50,12 @@ const CHECKSUM_KEY: &str = "test/checksum";
 /// A store that has refused DeleteObjects may only have been busy, so it is asked again after this many deletions.
 const BULK_AGAIN_AFTER: usize = 8;
 /// The sets of variables that give credentials. Without a complete one, `object_store` asks for the machine's own role.
-const CREDENTIALS: [&[&str]; 4] = [
+const CREDENTIALS: [&[&str]; 5] = [
     &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
     &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
     &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
     &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", container_token::VARIABLE],
 ];
 const IN_HEADERS: [&str; 4] = ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"];
 /// The reason why a store takes a listing for a download.
@@ -167,7 +169,11 @@ impl S3 {
         let build =
             |builder: AmazonS3Builder| builder.build().map_err(|error| S3Error::Variable(error.to_string()));
         let renewals = Renewals::default();
-        let credentials = renewals.keep(build(builder.clone())?.credentials());
+        let login = match variables().find(|(name, _)| *name == container_token::VARIABLE) {
+            Some((_, token)) => container_token::add(builder.clone(), token, transport.clone())?,
+            None => builder.clone(),
+        };
+        let credentials = renewals.keep(build(login)?.credentials());
         let builder = builder.with_credentials(credentials);
         let store = build(builder.clone())?;
         // Each new client of S3 Express would ask for a session.

@@ -1,8 +1,6 @@
-//! HTTP for `object_store`. Unlike `ottla_outbound::HttpClient`, it keeps connections, streams bodies, and follows the usual variables
-//! for proxies.
+//! HTTP for `object_store`. Unlike `ottla_outbound::HttpClient`, it keeps connections, and streams bodies.
 
 use std::{
-    net::IpAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -15,12 +13,9 @@ use http::{
 use http_body_util::BodyExt;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
-    client::{
-        legacy::{
-            Client,
-            connect::{Connect, HttpConnector as TcpConnector, proxy::Tunnel},
-        },
-        proxy::matcher::Matcher,
+    client::legacy::{
+        Client,
+        connect::{Connect, HttpConnector as TcpConnector, proxy::Tunnel},
     },
     rt::{TokioExecutor, TokioTimer},
 };
@@ -31,7 +26,7 @@ use object_store::{
         HttpResponseBody, HttpService,
     },
 };
-use ottla_outbound::{tls_config, trusted};
+use ottla_outbound::{Proxies, tls_config, trusted};
 use rustls::ClientConfig;
 
 /// S3 closes a connection after 20 s without a request.
@@ -39,8 +34,8 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 32;
 /// The limit for the read buffer of each connection.
 const BUFFER_BYTES: usize = 128 << 10;
-/// How long a proxy may take to accept a connection.
-const PROXY_CONNECT_MAX: Duration = Duration::from_secs(2);
+/// The variables with the URL of a container's own service for credentials. No proxy can reach it, or may see its secrets.
+const LOCAL_SERVICES: [&str; 2] = ["AWS_CONTAINER_CREDENTIALS_FULL_URI", "IDENTITY_ENDPOINT"];
 
 type Pool<C> = Client<HttpsConnector<C>, HttpRequestBody>;
 
@@ -52,7 +47,8 @@ pub(super) struct Transport(Arc<Routes>);
 struct Routes {
     tls: ClientConfig,
     direct: Pool<TcpConnector>,
-    proxies: Matcher,
+    proxies: Proxies,
+    local_services: Vec<Uri>,
     /// For `http`, and for `https`.
     tunnels: [Route; 2],
 }
@@ -69,39 +65,29 @@ impl Transport {
     pub(super) fn new(variables: &[(String, String)]) -> Self {
         // An endpoint with `http` needs no authorities.
         let tls = tls_config(trusted(None).unwrap_or_default());
-        let first = |names: &[&str]| {
-            let value = |wanted: &&str| {
-                variables.iter().find(|(name, value)| name.eq_ignore_ascii_case(wanted) && !value.is_empty())
-            };
-            names.iter().find_map(value).map(|(_, value)| value.clone()).unwrap_or_default()
-        };
-        let proxies = Matcher::builder()
-            .http(first(&["AWS_PROXY_URL", "HTTP_PROXY", "ALL_PROXY"]))
-            .https(first(&["AWS_PROXY_URL", "HTTPS_PROXY", "ALL_PROXY"]))
-            .no(first(&["NO_PROXY"]))
-            .build();
-        Self(Arc::new(Routes { direct: pool(&tls, tcp()), tls, proxies, tunnels: Default::default() }))
+        let proxies = Proxies::new(variables, &["AWS_PROXY_URL"]);
+        let services = variables.iter().filter(|(name, _)| LOCAL_SERVICES.contains(&name.as_str()));
+        let local_services = services.filter_map(|(_, url)| url.trim().parse().ok()).collect();
+        Self(Arc::new(Routes {
+            direct: pool(&tls, tcp()),
+            tls,
+            proxies,
+            local_services,
+            tunnels: Default::default(),
+        }))
     }
 }
 
 impl Routes {
     /// The route through a proxy, if the variables ask for one.
     fn tunnel(&self, uri: &Uri) -> Option<(&Route, &Pool<Tunnel<TcpConnector>>)> {
-        // The services that give a machine or a container its credentials have such addresses.
-        let is_link_local = uri.host()? == "metadata.google.internal"
-            || uri.host()?.parse().is_ok_and(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
-        let proxy = self
-            .proxies
-            .intercept(uri)
-            .filter(|it| !is_link_local && it.uri().scheme_str() == Some("http"))?;
+        if self.local_services.iter().any(|it| it.authority() == uri.authority()) {
+            return None;
+        }
+        let tunnel = self.proxies.tunnel(uri)?;
         let route = &self.tunnels[usize::from(uri.scheme_str() == Some("https"))];
-        let new_pool = || {
-            let mut tcp = tcp();
-            tcp.set_connect_timeout(Some(PROXY_CONNECT_MAX));
-            let tunnel = Tunnel::new(proxy.uri().clone(), tcp);
-            pool(&self.tls, proxy.basic_auth().into_iter().cloned().fold(tunnel, Tunnel::with_auth))
-        };
-        (route.works.get() != Some(&false)).then(|| (route, route.pool.get_or_init(new_pool)))
+        (route.works.get() != Some(&false))
+            .then(|| (route, route.pool.get_or_init(|| pool(&self.tls, tunnel))))
     }
 }
 
