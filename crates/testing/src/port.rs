@@ -1,7 +1,7 @@
 //! A port on the loopback interface that can be closed and opened again.
 //!
-//! A closed port stays reserved. A socket is bound to it but does not listen, so connections are refused and
-//! no other program gets the port.
+//! On Linux, a closed port stays reserved. A socket is bound to it but does not listen, so connections are refused and
+//! no other program gets the port. macOS would drop those connections, and their clients would hang.
 
 use std::{
     future::Future,
@@ -31,7 +31,7 @@ pub(crate) struct TcpPort {
 
 #[derive(Debug)]
 enum PortState {
-    Closed(TcpSocket),
+    Closed(Option<TcpSocket>),
     Open {
         stop: oneshot::Sender<()>,
         task: JoinHandle<()>,
@@ -40,12 +40,18 @@ enum PortState {
     Moving,
 }
 
+impl PortState {
+    fn closed(socket: TcpSocket) -> Self {
+        Self::Closed(cfg!(target_os = "linux").then_some(socket))
+    }
+}
+
 impl TcpPort {
     /// Reserves a free port.
     pub(crate) fn new() -> Self {
         let socket = reserve((Ipv4Addr::LOCALHOST, 0).into());
         let address = socket.local_addr().expect("a bound socket has an address");
-        Self { address, state: PortState::Closed(socket) }
+        Self { address, state: PortState::closed(socket) }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -63,6 +69,7 @@ impl TcpPort {
     {
         match std::mem::replace(&mut self.state, PortState::Moving) {
             PortState::Closed(socket) => {
+                let socket = socket.unwrap_or_else(|| reserve(self.address));
                 let listener = socket.listen(BACKLOG).expect("a port that is bound can be listened on");
                 let (stop, stopped) = oneshot::channel();
                 let task = tokio::spawn(async move {
@@ -86,7 +93,7 @@ impl TcpPort {
                 drop(stop);
                 // The task has no result. Even if it panicked, the listener is closed.
                 let _ = task.await;
-                self.state = PortState::Closed(reserve(self.address));
+                self.state = PortState::closed(reserve(self.address));
             }
             closed => self.state = closed,
         }
@@ -157,9 +164,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn a_port_opens_without_a_reservation() {
+        let mut port = TcpPort::new();
+        // The reservation stays, so that no other test gets the port.
+        let _reserved = std::mem::replace(&mut port.state, PortState::Closed(None));
+        port.open(watch::channel(false).1, async |_| {});
+        TcpStream::connect(port.address()).await.unwrap();
+    }
+
+    #[tokio::test]
     async fn a_copy_of_the_socket_does_not_keep_the_port_open() {
         let mut port = TcpPort::new();
-        let PortState::Closed(socket) = &port.state else { panic!("a new port is closed") };
+        let PortState::Closed(Some(socket)) = &port.state else { panic!("a new port is closed") };
         let _copy = socket.as_fd().try_clone_to_owned().unwrap();
         port.open(watch::channel(false).1, async |_| {});
         TcpStream::connect(port.address()).await.unwrap();

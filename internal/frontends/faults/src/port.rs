@@ -84,8 +84,11 @@ impl Port {
             drop(stop);
             // A task that panicked has already reported that.
             let _ = task.await;
-            // `open` tries again, and reports the error.
-            self.socket = reserve(self.address).ok().map(Socket::Reserved);
+            // macOS drops the connections to a reserved port, instead of refusing them.
+            if cfg!(target_os = "linux") {
+                // `open` tries again, and reports the error.
+                self.socket = reserve(self.address).ok().map(Socket::Reserved);
+            }
         }
     }
 

@@ -88,8 +88,11 @@ impl Gated {
         // A child process that is just starting has a copy of the socket, which would go on listening.
         let _ = rustix::net::shutdown(&listener, Shutdown::Read);
         drop(listener);
-        // `listen` tries again, and reports the error.
-        self.reserved = self.reserve().ok();
+        // macOS drops the connections to a reserved port, instead of refusing them.
+        if cfg!(target_os = "linux") {
+            // `listen` tries again, and reports the error.
+            self.reserved = self.reserve().ok();
+        }
     }
 
     fn reserve(&self) -> io::Result<TcpSocket> {
