@@ -130,7 +130,7 @@ fn with_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Erro
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("search".into()).spawn_scoped(scope, || {
             // Only on Linux does each thread have its own priority.
-            if cfg!(target_os = "linux") {
+            if cfg!(target_os = "linux") && ottla_storage::OptionalCall::Setpriority.is_allowed() {
                 let _ = rustix::process::nice(NICENESS);
             }
             let _entered = runtime.enter();
