@@ -13,7 +13,7 @@ use ottla_storage_sim::SimHost;
 use tokio::runtime::Handle;
 
 use crate::{
-    Error, cluster_address,
+    Error, cluster_address, cluster_certificate, commit_directory,
     config::{Config, ConfigError, cluster::database_url},
     listener_security::Secured,
 };
@@ -85,6 +85,11 @@ pub(crate) async fn open(
     if bucket.is_none() {
         reader.expect_one_primary().await?;
         options.segment_bytes = SEGMENT_BYTES_WITHOUT_BUCKET;
+        options.commit_directory = commit_directory::prepare();
+    }
+    if config.settings.cluster.checks_address && cluster_certificate::lacks_host(config) {
+        let others = connected_brokers(&reader).await;
+        cluster_certificate::check(config, &others)?;
     }
     if config.settings.cluster.checks_address && !config.advertise.is_empty() {
         let others = connected_brokers(&reader).await;
@@ -166,6 +171,7 @@ fn options(config: &Config, node: Node) -> Options {
         producer_expiration: Duration::MAX,
         workers: settings.memory.workers,
         takeover_code: settings.cluster.takeover_code.clone(),
+        accepts_unclean_failover: settings.cluster.accepts_unclean_failover,
         key_ids: config.bucket_key_ids().to_vec(),
         ..Options::new(node)
     }

@@ -230,7 +230,7 @@ fn join_advice(error: &JoinError) -> &'static str {
 fn may_pass(error: &JoinError) -> bool {
     match error {
         JoinError::Database(lost) => !database_errors::is_permanent(lost),
-        error => matches!(error, JoinError::Bucket(_)),
+        error => matches!(error, JoinError::Bucket(_) | JoinError::NoStandby),
     }
 }
 

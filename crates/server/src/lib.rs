@@ -39,7 +39,7 @@
 // - A start goes through `builder` and `server`. `running` has the order of a start and of a shutdown.
 // - `config` reads files, flags and variables, and fits the budget into the host's limits.
 // - `storage`, `bucket`, `cluster`, `listen`, `http` and `mqtt` each start one part. `temporary` runs brokers for tests.
-// - `listener_security`, `certificates`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
+// - `listener_security`, `certificates`, `cluster_certificate`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
 //   start.
 
 // The hidden items are for the binary's other commands.
@@ -55,7 +55,10 @@ mod certificates;
 #[doc(hidden)]
 pub mod cluster;
 mod cluster_address;
+#[doc(hidden)]
+pub mod cluster_certificate;
 mod cluster_listeners;
+mod commit_directory;
 pub mod config;
 mod declared_topics;
 mod error;
@@ -93,7 +96,7 @@ pub use mqtt::MqttAddress;
 pub use ottla_engine::credentials;
 pub use ottla_faults::{InvalidRule, Rule, RuleState};
 #[doc(hidden)]
-pub use ottla_mqtt::imported_logs;
+pub use ottla_mqtt::{home_note, imported_logs};
 pub use ottla_storage_local::handle_bus_errors;
 pub use parts::{Listeners, Parts};
 pub use running::Description;

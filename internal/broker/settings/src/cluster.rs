@@ -19,6 +19,8 @@ pub struct ClusterSettings {
     pub uses_instance_role: bool,
     /// `cluster.bucket.takeover`.
     pub takeover_code: Option<String>,
+    /// `cluster.unclean.failover.enable`.
+    pub accepts_unclean_failover: bool,
     /// `broker.rack`.
     pub zone: Option<String>,
     /// `cluster.zone.client.ids`.
@@ -47,6 +49,7 @@ impl ClusterSettings {
             bucket: text("cluster.bucket"),
             uses_instance_role: values.boolean("cluster.bucket.instance.role"),
             takeover_code: text("cluster.bucket.takeover"),
+            accepts_unclean_failover: values.boolean("cluster.unclean.failover.enable"),
             zone: text("broker.rack"),
             reads_zones_in_client_ids: values.boolean("cluster.zone.client.ids"),
             zone_networks: text("cluster.zone.networks")

@@ -317,11 +317,17 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// Offers to lead all logs of these shards, and replaces the earlier offer. The cluster accepts the offer of one broker.
     fn offer_together(&self, shards: &[Shard]);
 
+    /// Whether this broker has an offer that the cluster could accept.
+    fn offers_together(&self, node: i32) -> bool;
+
     /// The broker whose offer is accepted. The shards may still be moving to it. `None` while a broker has version 0.2.0.
     fn owner_of_together(&self) -> Option<i32>;
 
     /// Sets how long an object stays after the last row has stopped naming it.
     fn set_deletion_delay(&self, delay: Duration);
+
+    /// Sets the code with which the operator confirms that this database replaces its original.
+    fn set_takeover_code(&self, code: Option<&str>);
 
     /// Stops the broker, because it cannot follow the others.
     fn fail(&self, reason: &str);

@@ -121,6 +121,12 @@ impl Cluster for Parts {
         self.member.together.send_replace(shards.iter().copied().collect());
     }
 
+    fn offers_together(&self, node: i32) -> bool {
+        self.state
+            .incarnation()
+            .is_some_and(|it| it.roster.borrow().offerers().any(|row| row.node.id == node))
+    }
+
     fn owner_of_together(&self) -> Option<i32> {
         let incarnation = self.state.incarnation()?;
         incarnation.roster.borrow().together().map(|(node, _)| node)
@@ -201,6 +207,10 @@ impl Cluster for Parts {
 
     fn set_deletion_delay(&self, delay: Duration) {
         self.state.set_deletion_delay(delay);
+    }
+
+    fn set_takeover_code(&self, code: Option<&str>) {
+        *self.upkeep.takeover_code.lock() = code.map(String::from);
     }
 
     fn fail(&self, reason: &str) {

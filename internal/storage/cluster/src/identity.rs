@@ -1,8 +1,10 @@
-//! Keeps a restored dump from deleting the original's objects.
+//! Keeps a copy of the database from deleting the original's objects.
 //!
 //! A recent dump at the original's address passes the checks of the mark and of the object `owner`, as a promoted standby does. But a
 //! standby has the [identity](Meta::identity) of its primary, and a dump gets a new one. So the tables store the identity of the
 //! database that may delete, and a dump brings the original's along. It is not in `owner`, whose unknown lines older brokers drop.
+//!
+//! A disk snapshot has the identity too. So each takeover without a code begins a [hold](Meta::begin_hold), which ends by itself.
 //!
 //! Invariant: a stored identity changes only with the operator's code, or while the cluster gets its bucket.
 
@@ -21,14 +23,24 @@ const PARTS_MIN: usize = 2;
 /// Stored instead of an identity if nothing shows that the database is the original.
 const UNKNOWN: &str = "unknown";
 
-/// Lets this database delete objects.
+/// The dead objects that a database may delete.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Deletable {
+    Nothing,
+    /// Those that the hold does not spare.
+    Newer,
+    All,
+}
+
+/// Lets this database delete all dead objects.
 pub(crate) async fn confirm(meta: &dyn Meta) -> Result<(), Lost> {
-    meta.store_fact(Fact::Identity, &meta.identity().await?).await
+    meta.store_fact(Fact::Identity, &meta.identity().await?).await?;
+    meta.store_fact(Fact::Hold, "").await
 }
 
 /// The same if this is the code that the condition names.
 pub(crate) async fn confirm_with(meta: &dyn Meta, given: &str) -> Result<(), Lost> {
-    if given == code(&meta.identity().await?) { confirm(meta).await } else { Ok(()) }
+    if given == code(meta).await? { confirm(meta).await } else { Ok(()) }
 }
 
 /// Gives the tables of a release up to 0.5.0 their first identity. The first broker decides, because later ones see its traces.
@@ -43,36 +55,47 @@ pub(crate) async fn is_foreign(meta: &dyn Meta) -> Result<bool, Lost> {
     Ok(!is_same(&stored, &meta.identity().await?))
 }
 
-/// Whether this database may delete objects. If not, a condition tells the code.
-pub(crate) async fn may_delete(meta: &dyn Meta, conditions: &Conditions) -> Result<bool, Lost> {
+/// Which objects this database may delete. Unless it may delete all, a condition tells the code.
+pub(crate) async fn deletable(meta: &dyn Meta, conditions: &Conditions) -> Result<Deletable, Lost> {
     let (stored, current) = (meta.fact(Fact::Identity).await?, meta.identity().await?);
-    let why = match stored.as_deref() {
-        Some(stored) if is_same(stored, &current) => {
+    let (deletable, why) = match stored.as_deref() {
+        None | Some(UNKNOWN) => (
+            Deletable::Nothing,
+            "no objects are deleted, because the former release has left no proof that this database is the original",
+        ),
+        Some(stored) if !is_same(stored, &current) => (
+            Deletable::Nothing,
+            "no objects are deleted, because the tables come from another database, through a dump, logical replication or pg_upgrade",
+        ),
+        Some(_) if meta.has_hold().await? => (
+            Deletable::Newer,
+            "older objects stay for a week after the takeover, because this database is a snapshot, or a standby that was behind",
+        ),
+        Some(_) => {
             conditions.clear(&TAKEOVER_UNCONFIRMED, "");
-            return Ok(true);
+            return Ok(Deletable::All);
         }
-        None | Some(UNKNOWN) => "the former release has left no proof that this database is the original",
-        Some(_) => "the tables come from another database, through a dump, logical replication or pg_upgrade",
     };
     let detail = format!(
-        "{why}. If no other database needs this bucket, restart one broker with --set cluster.bucket.takeover={}",
-        code(&current)
+        "{why}. If no other database needs this bucket, run ottla config set --all-brokers cluster.bucket.takeover={}",
+        code(meta).await?
     );
     conditions.raise(&TAKEOVER_UNCONFIRMED, Case::of_broker(&detail));
-    Ok(false)
+    Ok(deletable)
 }
 
 /// Some providers hide the server's identifier, and roles differ in their rights. So only the known parts count.
-fn is_same(stored: &str, current: &str) -> bool {
+pub(crate) fn is_same(stored: &str, current: &str) -> bool {
     let parts = stored.split(' ').zip(current.split(' '));
     let known =
         Vec::from_iter(parts.filter(|(stored, current)| ![*stored, *current].contains(&REFUSED_PART)));
     known.len() >= PARTS_MIN && known.iter().all(|(stored, current)| stored == current)
 }
 
-/// It fits only this database, so a forgotten code confirms no later copy.
-fn code(identity: &str) -> String {
-    format!("database-{:08x}", crc32c_append(0, identity.as_bytes()))
+/// It fits only this database and this hold, so a forgotten code confirms no later copy.
+async fn code(meta: &dyn Meta) -> Result<String, Lost> {
+    let text = meta.identity().await? + &meta.fact(Fact::Hold).await?.unwrap_or_default();
+    Ok(format!("database-{:08x}", crc32c_append(0, text.as_bytes())))
 }
 
 #[cfg(test)]

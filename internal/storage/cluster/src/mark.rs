@@ -134,7 +134,7 @@ pub(crate) async fn read_own(bucket: &Bucket, incarnation: &Incarnation) -> Resu
 }
 
 /// Operators make a database read-only before they switch to a copy. An empty commit would make that copy look outdated.
-fn may_commit(database: &dyn Database) -> bool {
+pub(crate) fn may_commit(database: &dyn Database) -> bool {
     !database.is_read_only()
 }
 

@@ -13,6 +13,9 @@ use thiserror::Error;
 
 use crate::objects::{IncarnationId, ObjectId};
 
+/// How long [older objects stay](Meta::begin_hold) after a takeover that nobody confirms.
+pub const HOLD: Duration = Duration::from_hours(7 * 24);
+
 /// A call to the database has failed. A change may have taken effect, so the incarnation must end.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("{0}")]
@@ -311,6 +314,14 @@ pub enum Fact {
     UsedBucketCode,
     /// The [identity](Meta::identity) of the database that may delete objects.
     Identity,
+    /// See [`Meta::begin_hold`]. Each hold has another text, and an empty text ends it.
+    Hold,
+    /// See [`Meta::note_location`].
+    Location,
+    /// When a cluster without a bucket last took over a restored database, in milliseconds since 1970.
+    TakenOverAt,
+    /// The identity of the database on which a broker has seen a synchronous standby.
+    HadStandby,
     /// The last incarnation with this node id, and the ids of its bucket keys.
     KeyIds(i32),
 }
@@ -322,6 +333,10 @@ impl Fact {
             Self::BucketToken => "bucket_token".into(),
             Self::UsedBucketCode => "used_bucket_code".into(),
             Self::Identity => "identity".into(),
+            Self::Hold => "hold".into(),
+            Self::Location => "location".into(),
+            Self::TakenOverAt => "taken_over_at".into(),
+            Self::HadStandby => "had_standby".into(),
             Self::KeyIds(node) => format!("keys:{node}"),
         }
     }
@@ -426,6 +441,18 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Deletes the rows of all other incarnations, and keeps their objects from being listed. The database is older than the bucket,
     /// so another database may name objects of theirs.
     async fn forget_other_incarnations(&self) -> Result<(), Lost>;
+
+    /// For the time [`HOLD`], makes [`dead_objects`](Self::dead_objects) leave out the objects of the incarnations that have ended
+    /// or are unknown. One hold can follow another, so it spares no object that has been dead for twice that time.
+    async fn begin_hold(&self) -> Result<(), Lost>;
+
+    /// Whether such a hold is in effect.
+    async fn has_hold(&self) -> Result<bool, Lost>;
+
+    /// Whether the server's settings make commits wait for a standby, which may be down.
+    async fn has_synchronous_standby(&self) -> Result<bool, Lost> {
+        Ok(true)
+    }
 
     /// A text that no copy of these tables shares. It changes when the server restarts. After its first word, it has the first
     /// two words of the [`identity`](Self::identity).

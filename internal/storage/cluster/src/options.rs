@@ -1,6 +1,6 @@
 //! The settings of a broker's storage, and what it takes from outside.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use ottla_budget::WorkerLimits;
@@ -71,6 +71,10 @@ pub struct Options {
     pub producer_expiration: Duration,
     /// The operator's permission to take the bucket from another copy of the database.
     pub takeover_code: Option<String>,
+    /// Whether the broker starts on a database that has several hosts, but no synchronous standby.
+    pub accepts_unclean_failover: bool,
+    /// Where a broker without a bucket remembers its last commit for the next process. Only this user may write there.
+    pub commit_directory: Option<PathBuf>,
     /// The ids of the bucket's keys, if it is encrypted. The first key encrypts.
     pub key_ids: Vec<String>,
     /// Whether the whole state is checked after each change. That is slow, and meant for the simulation.
@@ -95,6 +99,8 @@ impl Options {
             scrub_interval: Some(Duration::from_secs(7 * 24 * 3600)),
             workers: WorkerLimits::default(),
             takeover_code: None,
+            accepts_unclean_failover: false,
+            commit_directory: None,
             key_ids: Vec::new(),
             recounts: false,
             producer_expiration: Duration::from_secs(24 * 3600),

@@ -121,6 +121,13 @@ impl SimCluster {
         Backup(tables)
     }
 
+    /// The same as a disk snapshot, which has the location of its original.
+    pub fn snapshot(&self) -> Backup {
+        let mut snapshot = self.backup();
+        snapshot.0.location -= 1;
+        snapshot
+    }
+
     /// The same as a dump, which gets another identity than its original.
     pub fn dump(&self) -> Backup {
         let mut dump = self.backup();

@@ -297,6 +297,14 @@ impl Meta for Session {
         self.write(Tables::forget_other_incarnations).await
     }
 
+    async fn begin_hold(&self) -> Result<(), Lost> {
+        self.write(Tables::begin_hold).await
+    }
+
+    async fn has_hold(&self) -> Result<bool, Lost> {
+        self.read(|tables| tables.hold_start().is_some()).await
+    }
+
     async fn instance(&self) -> Result<Option<String>, Lost> {
         self.read(|tables| Some(format!("{} 1 {}", tables.location, tables.system))).await
     }
@@ -308,6 +316,7 @@ impl Meta for Session {
     async fn fact(&self, fact: Fact) -> Result<Option<String>, Lost> {
         self.read(move |tables| match fact {
             Fact::BucketToken => tables.bucket_token.clone().map(|(token, _)| token),
+            Fact::Location => tables.noted_location.map(|it| it.to_string()),
             _ => tables.facts.get(&fact).cloned(),
         })
         .await

@@ -8,8 +8,8 @@ use ottla_records::{LeaderEpoch, LogId, Marker, Offset, Outcome, PartitionIndex,
 use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, TransactionRow, Versions};
 use ottla_storage_cluster::{
     meta::{
-        BrokerRow, Change, Condition, Fact, LogRow, Lost, MarkerRow, ObjectRow, Parcel, Roster, SegmentQuery,
-        SegmentRow, ShardSet, StoredPlan,
+        BrokerRow, Change, Condition, Fact, HOLD, LogRow, Lost, MarkerRow, ObjectRow, Parcel, Roster,
+        SegmentQuery, SegmentRow, ShardSet, StoredPlan,
     },
     objects::{IncarnationId, ObjectId},
 };
@@ -79,6 +79,8 @@ pub(crate) struct Tables {
     pub(crate) system: u64,
     /// It differs in a backup.
     pub(crate) location: u64,
+    /// The start of the last hold.
+    held_since: Option<Instant>,
     pub(crate) noted_location: Option<u64>,
     pub(crate) noted_loss: Option<(Instant, String)>,
     pub(crate) versions: Versions,
@@ -405,10 +407,27 @@ impl Tables {
         objects
     }
 
+    pub(crate) fn begin_hold(&mut self, me: IncarnationId) {
+        self.held_since = Some(Instant::now());
+        self.facts.insert(Fact::Hold, me.0.to_string());
+    }
+
+    /// The start of the hold, if one is in effect.
+    pub(crate) fn hold_start(&self) -> Option<Instant> {
+        let is_unconfirmed = self.facts.get(&Fact::Hold).is_some_and(|it| !it.is_empty());
+        self.held_since.filter(|start| is_unconfirmed && start.elapsed() < HOLD)
+    }
+
     pub(crate) fn dead_objects(&self, age: Duration, skip: usize) -> Vec<ObjectId> {
         let age = if self.flaw == Some(Flaw::EarlyDeletion) { Duration::ZERO } else { age };
         let mut dead = Vec::from_iter(self.dead.iter().filter(|(_, since)| since.elapsed() >= age));
         dead.retain(|(id, _)| !self.findings.values().any(|text| text.contains(&format!("origin={id}@"))));
+        if let Some(start) = self.hold_start() {
+            let is_newer = |row: &IncarnationRow| row.ended_at.is_none_or(|end| end > start);
+            dead.retain(|(id, since)| {
+                since.elapsed() >= 2 * HOLD || self.incarnations.get(&id.incarnation).is_some_and(is_newer)
+            });
+        }
         dead.lean_sort_by_key(|(_, since)| **since);
         dead.into_iter().skip(skip).take(PAGE).map(|(object, _)| *object).collect()
     }

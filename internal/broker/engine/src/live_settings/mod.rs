@@ -173,6 +173,7 @@ pub(crate) fn configure_storage(storage: &dyn Storage, time: &TimeJudge, setting
     storage.set_cleaner_pace(settings.cleaner_pace);
     if let Some(cluster) = storage.cluster() {
         cluster.set_deletion_delay(settings.cluster.deletion_delay);
+        cluster.set_takeover_code(settings.cluster.takeover_code.as_deref());
     }
 }
 

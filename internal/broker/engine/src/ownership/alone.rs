@@ -104,6 +104,10 @@ impl Cluster for Alone {
         false
     }
 
+    fn offers_together(&self, _: i32) -> bool {
+        false
+    }
+
     fn owner_of_together(&self) -> Option<i32> {
         None
     }
@@ -115,5 +119,6 @@ impl Cluster for Alone {
     fn note_refused(&self, _: LogId, _: &BatchHeader) {}
     fn offer_together(&self, _: &[Shard]) {}
     fn set_deletion_delay(&self, _: Duration) {}
+    fn set_takeover_code(&self, _: Option<&str>) {}
     fn fail(&self, _: &str) {}
 }

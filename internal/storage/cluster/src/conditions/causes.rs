@@ -46,10 +46,10 @@ pub(crate) static NOT_DELETED: Cause = Cause {
 pub(crate) static TAKEOVER_UNCONFIRMED: Cause = Cause {
     code: "takeover-unconfirmed",
     severity: Severity::Warning,
-    what: "The database may be a copy, so the cluster deletes no objects.",
+    what: "The database may be a copy, so the cluster keeps objects that it would delete.",
     why: "The original may still need them. The bucket keeps growing meanwhile.",
-    fix: "If this database replaces the original, restart one broker with `--set cluster.bucket.takeover=CODE`. If it \
-          is a test, stop its brokers, because they keep the original's brokers out. Give them a copy of the bucket.",
+    fix: "If this database replaces the original, run `ottla config set --all-brokers cluster.bucket.takeover=CODE`. \
+          If it is a test, stop its brokers, because they keep the original's brokers out. Give them a copy of the bucket.",
     command: None,
     ends_after: None,
 };

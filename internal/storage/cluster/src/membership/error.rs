@@ -52,6 +52,12 @@ pub enum JoinError {
         "several hosts of the database take writes, which would split the cluster; stop the former primary, or remove it from --cluster"
     )]
     SeveralPrimaries,
+    /// The URL has several hosts, and no broker has ever seen a synchronous standby.
+    #[error(
+        "the database has several hosts but no synchronous standby, so a failover can lose acknowledged records. Set \
+         synchronous_standby_names in Postgres, or accept that with --set cluster.unclean.failover.enable=true"
+    )]
+    NoStandby,
     /// The bucket has had another database so far.
     #[error("this bucket and prefix belong to another database; give each cluster a prefix of its own")]
     OtherDatabase,

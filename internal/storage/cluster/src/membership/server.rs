@@ -9,6 +9,7 @@ use super::{
     JoinError, Previous,
     owner::{self, Note, objection},
     restore::{may_be_backup, note_lost_records},
+    standby::check_standby,
     token::check_at_start,
 };
 use crate::{
@@ -131,6 +132,9 @@ pub(super) async fn choose(
         let (Found::Current(connected) | Found::Outdated { primary: connected, .. }) = &found;
         if previous.is_none() {
             check_at_start(member, &*connected.get()).await?;
+            if !member.options.accepts_unclean_failover {
+                check_standby(&*member.database, &*connected.get()).await?;
+            }
         }
         let (meta, is_outdated, still_for) = match found {
             Found::Current(meta) if previous.is_none() && member.bucket.is_database() => {

@@ -8,9 +8,44 @@ use super::{
     session::Session,
 };
 use crate::{
-    meta::Lost,
+    meta::{HOLD, Lost},
     objects::{IncarnationId, ObjectId},
 };
+
+/// A query for the start of the hold, if one is in effect. `$1` is [`HOLD`] in seconds.
+macro_rules! hold_start {
+    () => {
+        "(SELECT began FROM (SELECT to_timestamp(nullif(encode(value, 'escape'), '')::float8) AS began FROM fact WHERE name = 'hold' OFFSET 0) hold
+          WHERE began > now() - make_interval(secs => $1))"
+    };
+}
+pub(super) use hold_start;
+
+/// A condition for the rows of `dead` that no hold spares. It needs the same parameter.
+macro_rules! is_not_held {
+    () => {
+        concat!(
+            "(NOT EXISTS ",
+            $crate::postgres::deletion::hold_start!(),
+            " OR since <= now() - 2 * make_interval(secs => $1) OR life IN (SELECT life FROM life WHERE ended_at IS NULL OR ended_at > ",
+            $crate::postgres::deletion::hold_start!(),
+            "))"
+        )
+    };
+}
+pub(super) use is_not_held;
+
+pub(super) async fn begin_hold(session: &Session) -> Result<(), Lost> {
+    let store = sql!(
+        "INSERT INTO fact VALUES ('hold', convert_to(extract(epoch FROM clock_timestamp())::text, 'UTF8'))
+         ON CONFLICT (name) DO UPDATE SET value = excluded.value"
+    );
+    session.write_or_end(vec![store]).await.map(drop)
+}
+
+pub(super) async fn has_hold(session: &Session) -> Result<bool, Lost> {
+    Ok(!session.read(sql!(hold_start!(), HOLD.as_secs_f64())).await?.is_empty())
+}
 
 pub(super) async fn dead_objects(
     session: &Session,
@@ -18,10 +53,11 @@ pub(super) async fn dead_objects(
     skip: usize,
 ) -> Result<Vec<ObjectId>, Lost> {
     let query = sql!(
-        "SELECT life, seq FROM dead WHERE since <= now() - make_interval(secs => $1)
+        concat!("SELECT life, seq FROM dead WHERE since <= now() - make_interval(secs => $2) AND ", is_not_held!(), "
          AND 'o/' || lpad(to_hex(life), 16, '0') || '/' || lpad(to_hex(seq), 12, '0') NOT IN (
              SELECT (regexp_matches(encode(value, 'escape'), 'origin=([^@]+)@', 'g'))[1] FROM fact WHERE name LIKE 'damage:%')
-         ORDER BY since, life, seq LIMIT 1000 OFFSET $2",
+         ORDER BY since, life, seq LIMIT 1000 OFFSET $3"),
+        HOLD.as_secs_f64(),
         age.as_secs_f64(),
         skip as i64,
     );

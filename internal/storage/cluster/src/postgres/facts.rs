@@ -25,7 +25,7 @@ pub(super) async fn identity(session: &Session) -> Result<String, Lost> {
     // Two new servers can give a dump the same OIDs. If they also hide their identifiers, the transaction that has created
     // the table still differs, unless their whole history is the same. Freezing keeps that number visible.
     let creation = "SELECT xmin FROM pg_attribute WHERE attrelid = 'fact'::regclass AND attnum = 1";
-    session.describe_tables(creation).await
+    session.describe_tables(&[creation]).await
 }
 
 pub(super) async fn read(session: &Session, fact: Fact) -> Result<Option<String>, Lost> {
@@ -46,10 +46,26 @@ pub(super) async fn add(session: &Session, fact: Fact, value: &str) -> Result<()
     session.call(&session.commits, sql!(text, fact.name(), bytea(value))).await.map(drop)
 }
 
+/// Words that a restart of the server keeps. A dump changes one of the first three, and a recovery one of the others.
+async fn location(session: &Session) -> Result<String, Lost> {
+    let timeline = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+    // The control file has the timeline too. Until the first checkpoint after a promotion, it is in the fields for the recovery.
+    let stored_timeline = "SELECT greatest((SELECT min_recovery_end_timeline FROM pg_control_recovery()),
+                                           (SELECT timeline_id FROM pg_control_checkpoint()))";
+    // Aurora and Neon recover without a new timeline. Aurora creates a new volume, and Neon a new branch.
+    let is_aurora = sql!("SELECT WHERE to_regproc('aurora_volume_logical_start_lsn') IS NOT NULL");
+    let origin = if session.read(is_aurora).await?.is_empty() {
+        "SELECT coalesce(current_setting('neon.timeline_id', true), '?')"
+    } else {
+        "SELECT aurora_volume_logical_start_lsn()"
+    };
+    session.describe_tables(&[timeline, stored_timeline, origin]).await
+}
+
 pub(super) async fn has_moved(session: &Session) -> Result<bool, Lost> {
     let rows = session.read(sql!("SELECT value FROM fact WHERE name = 'location'")).await?;
     let Some(noted) = rows.first().map(|row| row.text(0)) else { return Ok(false) };
-    let current = session.location().await?;
+    let current = location(session).await?;
     // Roles differ in their rights, and rights change. Neither is a reason to fence running brokers and their clients.
     let mut parts = noted.split(' ').zip(current.split(' '));
     Ok(parts.any(|(noted, current)| noted != current && ![noted, current].contains(&REFUSED_PART)))
@@ -58,7 +74,7 @@ pub(super) async fn has_moved(session: &Session) -> Result<bool, Lost> {
 pub(super) async fn note_location(session: &Session) -> Result<(), Lost> {
     let store = sql!(
         "INSERT INTO fact VALUES ('location', $1) ON CONFLICT (name) DO UPDATE SET value = $1 WHERE fact.value <> $1",
-        bytea(&session.location().await?),
+        bytea(&location(session).await?),
     );
     session.write_or_end(vec![store]).await.map(drop)
 }

@@ -115,6 +115,21 @@ impl Meta for Session {
         brokers::forget_other_incarnations(self).await
     }
 
+    async fn begin_hold(&self) -> Result<(), Lost> {
+        deletion::begin_hold(self).await
+    }
+
+    async fn has_hold(&self) -> Result<bool, Lost> {
+        deletion::has_hold(self).await
+    }
+
+    async fn has_synchronous_standby(&self) -> Result<bool, Lost> {
+        Ok(!self
+            .read(sql!("SELECT WHERE current_setting('synchronous_standby_names') <> ''"))
+            .await?
+            .is_empty())
+    }
+
     async fn instance(&self) -> Result<Option<String>, Lost> {
         facts::instance(self).await
     }

@@ -89,7 +89,7 @@ pub use self::{
 use self::{connection::Sql, schema::Schema, session::Session, url::Target};
 use crate::{
     candidates::first_primary,
-    meta::{Database, Lost, Meta},
+    meta::{Database, HOLD, Lost, Meta},
     objects::IncarnationId,
     options::Spawn,
 };
@@ -113,7 +113,7 @@ pub struct ServerFacts {
     pub has_synchronous_standby: bool,
     /// The setting `autovacuum`.
     pub vacuums: bool,
-    /// The longest time for which an object has waited for its deletion.
+    /// The longest time for which an object has waited for its deletion. Objects that a hold spares do not count.
     pub oldest_dead_object: Duration,
     /// The size of Ottla's tables.
     pub bytes: u64,
@@ -217,10 +217,11 @@ impl Postgres {
     #[boxed]
     pub async fn facts(&self) -> Result<ServerFacts, StateStoreError> {
         let query = connection::sql!(
-            "SELECT current_setting('server_version'), current_setting('fsync')::boolean,
+            concat!("SELECT current_setting('server_version'), current_setting('fsync')::boolean,
                     current_setting('synchronous_standby_names') <> '', current_setting('autovacuum')::boolean,
-                    (SELECT coalesce(extract(epoch FROM now() - min(since)), 0)::bigint FROM dead),
-                    (SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relnamespace = quote_ident(current_schema())::regnamespace AND relkind = 'r')"
+                    (SELECT coalesce(extract(epoch FROM now() - min(since)), 0)::bigint FROM dead WHERE ", deletion::is_not_held!(), "),
+                    (SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relnamespace = quote_ident(current_schema())::regnamespace AND relkind = 'r')"),
+            HOLD.as_secs_f64(),
         );
         let facts = |row: &Row| ServerFacts {
             version: row.get(0),

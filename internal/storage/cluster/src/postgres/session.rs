@@ -194,22 +194,17 @@ impl Session {
         self.call(&self.reads, sql).await
     }
 
-    /// The numbers of the database, of one table, of the server and of its timeline, with spaces in between. Some providers refuse
-    /// to tell the last two, which are then [`REFUSED_PART`].
-    pub(super) async fn location(&self) -> Result<String, Lost> {
-        self.describe_tables("SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)").await
-    }
-
-    /// The first three numbers of the [location](Self::location), and the result of a further query.
-    pub(super) async fn describe_tables(&self, further: &'static str) -> Result<String, Lost> {
+    /// The numbers of the database, of one table and of the server, and the results of further queries, with spaces in between.
+    /// A part that the server refuses to tell is [`REFUSED_PART`].
+    pub(super) async fn describe_tables(&self, further: &[&'static str]) -> Result<String, Lost> {
         let mut parts = Vec::new();
         let queries = [
             "SELECT oid FROM pg_database WHERE datname = current_database()",
             "SELECT 'fact'::regclass::oid",
             "SELECT system_identifier FROM pg_control_system()",
-            further,
         ];
-        for answer in join_all(queries.map(|query| timeout(CALL_MAX, self.reads.value(query)))).await {
+        let ask = |query: &'static str| timeout(CALL_MAX, self.reads.value(query));
+        for answer in join_all([&queries[..], further].concat().into_iter().map(ask)).await {
             match answer {
                 Ok(Ok(part)) => parts.push(part),
                 Ok(Err(error))

@@ -9,7 +9,8 @@
 //!    - It never got a row: its uploader has discarded it, or has [ended](Sweep::find_orphans) [some time](ORPHAN_AGE_MAX) ago.
 //! 2. It has been dead for the deletion delay, because a backup of the database may still name it.
 //! 3. The database has the [identity](crate::identity) that its tables store: it is the original or a standby of it, or the
-//!    operator has confirmed it. A restored dump deletes nothing before that.
+//!    operator has confirmed it. A restored dump deletes nothing before that. Older objects also wait for a week after
+//!    a takeover, because a disk snapshot looks like a standby.
 //! 4. The bucket's mark shows that this database is the current copy.
 //!
 //! One broker *sweeps* for the cluster: the owner of the first shard. It does no harm if two do. An object that the bucket refuses
@@ -23,10 +24,11 @@ use ottla_storage::{
 };
 use tokio::time::{Instant, sleep};
 
+use super::Upkeep;
 use crate::{
     bucket::Bucket,
     conditions::causes::NOT_DELETED,
-    identity,
+    identity::{self, Deletable},
     incarnation::Incarnation,
     mark,
     meta::Lost,
@@ -81,12 +83,8 @@ pub(super) async fn drop_unused(state: &State, incarnation: &Incarnation) -> Res
 }
 
 /// Deletes what is due, again and again.
-pub(super) async fn keep_sweeping(
-    state: &State,
-    bucket: &Bucket,
-    conditions: &Conditions,
-    incarnation: &Incarnation,
-) -> Result<Infallible, Lost> {
+pub(super) async fn keep_sweeping(upkeep: &Upkeep, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    let Upkeep { state, bucket, conditions, takeover_code, .. } = upkeep;
     let mut sweep = Sweep {
         state,
         bucket,
@@ -98,10 +96,16 @@ pub(super) async fn keep_sweeping(
         last_listed: None,
         last_key: None,
     };
-    // Each copy of a database without a bucket has its own objects. An identity stays the same for a whole incarnation.
-    let mut may_delete = bucket.is_database();
+    // Each copy of a database without a bucket has its own objects. A takeover ends all incarnations, so `All` is final.
+    let mut deletable = if bucket.is_database() { Deletable::All } else { Deletable::Nothing };
     loop {
-        may_delete = may_delete || identity::may_delete(&*incarnation.meta, conditions).await?;
+        if deletable != Deletable::All {
+            let code = takeover_code.lock().clone();
+            if let Some(code) = code {
+                identity::confirm_with(&*incarnation.meta, &code).await?;
+            }
+            deletable = identity::deletable(&*incarnation.meta, conditions).await?;
+        }
         let delay = state.read().logs.deletion_delay().min(DELAY_MAX);
         let has_first_shard = state.read().is_keeper();
         if !has_first_shard {
@@ -109,7 +113,7 @@ pub(super) async fn keep_sweeping(
         }
         let has_more = has_first_shard
             && (incarnation.meta.purge().await?
-                | (may_delete && sweep.delete_dead(delay).await?)
+                | (deletable != Deletable::Nothing && sweep.delete_dead(delay).await?)
                 | sweep.find_orphans(delay.min(ORPHAN_AGE_MAX)).await?);
         if !has_more {
             sleep((delay / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;

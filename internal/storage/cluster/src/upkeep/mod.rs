@@ -36,6 +36,7 @@ use std::{convert::Infallible, sync::Arc};
 
 use ottla_budget::{Budget, ClusterPlan, as_own_holder};
 use ottla_storage::{Random, TimeJudge, conditions::Conditions};
+use parking_lot::Mutex;
 
 pub(crate) use self::{compact::Cleaning, damage::LoadedFindings, erase::Heads, retention::delete_records};
 use crate::{
@@ -59,11 +60,13 @@ pub(crate) struct Upkeep {
     pub(crate) cleaning: Cleaning,
     pub(crate) findings: LoadedFindings,
     pub(crate) heads: Heads,
+    /// The live setting `cluster.bucket.takeover`.
+    pub(crate) takeover_code: Mutex<Option<String>>,
 }
 
 /// Runs all upkeep until the incarnation ends.
 pub(crate) async fn run(upkeep: &Upkeep, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let Upkeep { state, bucket, conditions, .. } = upkeep;
+    let Upkeep { state, bucket, .. } = upkeep;
     tokio::select! {
         biased;
         lost = as_own_holder(merge::keep_merging(upkeep, incarnation)) => lost,
@@ -71,7 +74,7 @@ pub(crate) async fn run(upkeep: &Upkeep, incarnation: &Incarnation) -> Result<In
         lost = as_own_holder(retention::keep_retention(upkeep, incarnation)) => lost,
         lost = as_own_holder(erase::keep_erasing(upkeep, incarnation)) => lost,
         lost = as_own_holder(compact::keep_compacting(upkeep, incarnation)) => lost,
-        lost = as_own_holder(deletion::keep_sweeping(state, bucket, conditions, incarnation)) => lost,
+        lost = as_own_holder(deletion::keep_sweeping(upkeep, incarnation)) => lost,
         lost = as_own_holder(sparse::keep_measuring(state, upkeep.options.retention_interval, incarnation)) => lost,
         lost = as_own_holder(damage::keep_confirming(upkeep, incarnation)) => lost,
         lost = after_restore::find_missing(state, bucket, &upkeep.reader.suspects, &*incarnation.meta) => lost,

@@ -1,9 +1,15 @@
 //! Real copies of the database, and a real former primary. `simulation::copies` has the rarer cases.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use ottla_conformance::topic;
 use ottla_storage::{LogSettings, Storage};
-use ottla_storage_cluster::{JoinError, Options, Postgres, meta::Database, objects::IncarnationId};
+use ottla_storage_cluster::{
+    JoinError, Options, Postgres,
+    meta::{Database, Fact},
+    objects::{IncarnationId, ObjectId},
+};
 use ottla_testing::Proxy;
 use ottla_testing_internal::{PATIENCE, servers::PostgresServer, within};
 
@@ -126,7 +132,7 @@ async fn a_dump_and_a_recovery_move_the_tables_but_a_crash_does_not() {
     let member = Member::join(&server.url(&database), 1).await;
     assert!(!member.meta.has_moved().await.unwrap());
     member.meta.note_location().await.unwrap();
-    let hour = std::time::Duration::from_secs(3600);
+    let hour = Duration::from_secs(3600);
     assert_eq!(member.meta.recent_loss(hour).await.unwrap(), None);
     for detail in ["first", "second"] {
         member.meta.note_loss(detail).await.unwrap();
@@ -145,4 +151,100 @@ async fn a_dump_and_a_recovery_move_the_tables_but_a_crash_does_not() {
     assert!(has_moved(recovered.url(&database)).await);
     server.sql(&database, refuse);
     assert!(!has_moved(server.url(&database)).await);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_recovery_shows_although_the_server_hides_its_timeline() {
+    let mut server = PostgresServer::start();
+    let database = server.create_database();
+    let member = Member::join(&server.url(&database), 1).await;
+    let connect = async |server: &PostgresServer| {
+        Postgres::read_only(&server.url(&database), None).unwrap().connect(IncarnationId(0)).await.unwrap()
+    };
+    server.sql(&database, "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn() FROM PUBLIC");
+    member.meta.note_location().await.unwrap();
+    let recovered = server.start_recovered_copy();
+    assert!(connect(&recovered).await.has_moved().await.unwrap());
+    // The checkpoint that follows the recovery is no further move.
+    let joined = Member::join(&recovered.url(&database), 2).await;
+    joined.meta.note_location().await.unwrap();
+    recovered.sql(&database, "CHECKPOINT");
+    assert!(!joined.meta.has_moved().await.unwrap());
+    for end in [PostgresServer::stop, PostgresServer::kill] {
+        end(&mut server);
+        server.start_again();
+        assert!(!connect(&server).await.has_moved().await.unwrap());
+    }
+
+    // These statements stand in for Neon and for Aurora.
+    let neon = format!("ALTER DATABASE {database} SET neon.timeline_id = '{{}}'");
+    let aurora =
+        "CREATE OR REPLACE FUNCTION aurora_volume_logical_start_lsn() RETURNS pg_lsn RETURN '0/{}'::pg_lsn";
+    for (node, statement) in [(2, &*neon), (3, aurora)] {
+        server.sql(&database, &statement.replace("{}", "1"));
+        Member::join(&server.url(&database), node).await.meta.note_location().await.unwrap();
+        assert!(!connect(&server).await.has_moved().await.unwrap());
+        server.sql(&database, &statement.replace("{}", "2"));
+        assert!(connect(&server).await.has_moved().await.unwrap(), "{statement}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_hold_spares_the_objects_of_earlier_and_unknown_incarnations() {
+    let site = Site::new();
+    let (earlier, member, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let meta = &member.meta;
+    let unknown = ObjectId { incarnation: IncarnationId(5), seq: 3 };
+    meta.mark_dead(vec![earlier.id(1), member.id(2), unknown]).await.unwrap();
+    observer.sql("UPDATE dead SET since = now() - interval '13 days'").await;
+    let check = async |has_hold, expected: &[i64]| {
+        let mut due =
+            Vec::from_iter(meta.dead_objects(Duration::ZERO, 0).await.unwrap().iter().map(|it| it.seq));
+        due.sort_unstable();
+        assert_eq!((meta.has_hold().await.unwrap(), &due[..]), (has_hold, expected));
+    };
+    check(false, &[1, 2, 3]).await;
+    meta.forget_other_incarnations().await.unwrap();
+    meta.begin_hold().await.unwrap();
+    check(true, &[2]).await;
+    observer.sql("UPDATE dead SET since = now() WHERE seq = 2").await;
+    assert!(member.stores.facts().await.unwrap().oldest_dead_object < Duration::from_hours(1));
+    observer.sql("UPDATE dead SET since = now() - interval '15 days' WHERE seq = 3").await;
+    check(true, &[2, 3]).await;
+    for ended in ["", &observer.sql("SELECT extract(epoch FROM now() - interval '169 hours')").await] {
+        meta.store_fact(Fact::Hold, ended).await.unwrap();
+        check(false, &[1, 2, 3]).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn several_hosts_need_a_synchronous_standby_once() {
+    let mut primary = PostgresServer::start();
+    let site = Site::on(&primary);
+    let standby = primary.start_standby();
+    let site =
+        with_url(&site, PostgresServer::url_at(&[primary.address(), standby.address()], &site.database));
+    let name_standby = async |names: &str| {
+        primary.set("synchronous_standby_names", names);
+        assert!(
+            within(PATIENCE, async || primary.sql("postgres", "SHOW synchronous_standby_names") == names)
+                .await
+        );
+    };
+    name_standby("").await;
+    let accepting = Options { accepts_unclean_failover: true, ..tiny(1) };
+    site.open(accepting).await.close().await.unwrap();
+    assert!(matches!(site.try_open(tiny(1)).await, Err(JoinError::NoStandby)));
+    name_standby("*").await;
+    let is_synchronous =
+        async || primary.sql("postgres", "SELECT sync_state FROM pg_stat_replication") == "sync";
+    assert!(within(PATIENCE, is_synchronous).await);
+    site.open(tiny(1)).await.close().await.unwrap();
+
+    primary.kill();
+    standby.promote();
+    site.open(tiny(1)).await.close().await.unwrap();
 }

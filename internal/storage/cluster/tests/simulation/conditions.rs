@@ -158,6 +158,8 @@ async fn a_restore_and_forgotten_producers_end_with_time() {
     broker.storage.close().await.unwrap();
     cluster.restore(backup);
     let broker = Broker::start(&cluster, &topic, Options { memory_bytes: 200_000, ..options(1) }).await;
+    broker.cluster().set_takeover_code(super::identity::code(&broker).as_deref());
+    broker.await_conditions("database-restored").await;
     for id in (0..).take_while(|_| broker.storage.metrics().forgotten_producers == 0) {
         broker.write(topic.logs[0], build(builder(ProducerInstance::new(id, 0), 0), 0, 10, 1)).await.unwrap();
     }

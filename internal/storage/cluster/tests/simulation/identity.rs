@@ -33,9 +33,9 @@ async fn deletes(cluster: &SimCluster, topic: &TopicRow, broker: &Broker) -> boo
     is_deleted
 }
 
-fn code(broker: &Broker) -> Option<String> {
+pub fn code(broker: &Broker) -> Option<String> {
     let case = broker.storage.conditions().unwrap().cases(UNCONFIRMED).pop()?;
-    Some(case.detail.split_once("--set cluster.bucket.takeover=").unwrap().1.into())
+    Some(case.detail.split_once("--all-brokers cluster.bucket.takeover=").unwrap().1.into())
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,12 +80,10 @@ async fn a_code_on_any_broker_confirms_one_database_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_needs_nobody_and_a_permitted_dump_no_second_code() {
+async fn a_complete_standby_needs_nobody_and_a_permitted_dump_no_second_code() {
     let (cluster, topic, broker) = production().await;
-    let standby = cluster.backup();
-    sleep(seconds(10)).await;
     broker.host.kill();
-    cluster.restore(standby);
+    cluster.restore(cluster.backup());
     assert!(deletes(&cluster, &topic, &Broker::start(&cluster, &topic, options(1)).await).await);
 
     let (cluster, topic, broker) = production().await;

@@ -11,6 +11,7 @@ mod damage;
 mod distance;
 mod erasure;
 mod followers;
+mod holds;
 mod identity;
 mod many_partitions;
 mod membership;

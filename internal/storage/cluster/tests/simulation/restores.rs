@@ -4,13 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, SeededRandom, Storage};
+use ottla_storage::{
+    GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, SeededRandom, Storage,
+    gaps::{SKIPPED_OFFSETS, StoredGaps},
+};
 use ottla_storage_cluster::{Options, Stranded, StrandedError};
 use ottla_storage_sim::SimHost;
 use ottla_testing_internal::within;
 use tokio::time::sleep;
 
-use super::broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny};
+use super::{
+    broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny},
+    identity::code,
+};
 
 async fn find_stranded(host: &SimHost) -> Result<Stranded<'_>, StrandedError> {
     Stranded::find(host, Arc::new(host.clone()), &SeededRandom::new(0)).await
@@ -49,9 +55,11 @@ async fn a_restore_ends_the_memberships_of_all_groups_but_share_groups() {
         let backup = cluster.backup();
         lost.storage.close().await.unwrap();
 
-        let restarted = Broker::start(&cluster, &topic, options(1)).await;
-        assert_eq!(stores.load_group("1").await.unwrap().unwrap().members.len(), 2);
-        restarted.storage.close().await.unwrap();
+        if has_bucket {
+            let restarted = Broker::start(&cluster, &topic, options(1)).await;
+            assert_eq!(stores.load_group("1").await.unwrap().unwrap().members.len(), 2);
+            restarted.storage.close().await.unwrap();
+        }
 
         cluster.restore(backup);
         let _restored = Broker::start(&cluster, &topic, options(1)).await;
@@ -89,7 +97,9 @@ async fn the_objects_that_a_restore_has_stranded_are_freed_while_a_broker_runs()
     let host = cluster.host();
     assert!(matches!(find_stranded(&host).await, Err(StrandedError::Copy)));
     let broker = Broker::start(&cluster, &topic, options(1)).await;
-    sleep(seconds(60)).await;
+    sleep(seconds(30)).await;
+    broker.cluster().set_takeover_code(code(&broker).as_deref());
+    sleep(seconds(30)).await;
     // This upload is in the bucket, and has no row yet.
     let (keys, uploaded) = (cluster.keys().len(), cluster.rows().uploaded);
     cluster.set_has_standby(false);
@@ -110,6 +120,31 @@ async fn the_objects_that_a_restore_has_stranded_are_freed_while_a_broker_runs()
     assert_eq!((left(), broker.numbers(log).await), (0, vec![0, 22]));
     assert!(cluster.keys().contains(&"o/notes.txt".into()));
     assert!(cluster.check().await.unwrap().problems.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_offset_is_used_again_after_a_restore() {
+    for has_bucket in [true, false] {
+        let (cluster, topic) = cluster(2).await;
+        let cluster = if has_bucket { cluster } else { cluster.without_bucket() };
+        let original = Broker::start(&cluster, &topic, tiny(1)).await;
+        original.write(topic.logs[0], batch(0, LARGE)).await.unwrap();
+        let backup = cluster.backup();
+        original.storage.close().await.unwrap();
+
+        cluster.restore(backup);
+        let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+        let listed = StoredGaps::load(broker.storage.settings()).await.unwrap();
+        for (partition, start) in [(0, 1), (1, 0)] {
+            let appended = broker.write(topic.logs[partition], batch(1, LARGE)).await.unwrap();
+            assert_eq!(appended.base_offset, Offset(start + SKIPPED_OFFSETS));
+            assert_eq!(listed.get(topic.id, partition).records(0..appended.base_offset.0), start);
+        }
+        // The gaps survive their way into segments.
+        sleep(seconds(60)).await;
+        assert_eq!(broker.numbers(topic.logs[0]).await, [0, 1]);
+        assert!(cluster.check().await.unwrap().problems.is_empty());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,8 +180,7 @@ async fn a_dump_frees_nothing_until_its_takeover_is_confirmed() {
     sleep(seconds(30)).await;
     assert!(matches!(find_stranded(&host).await, Err(StrandedError::Copy)));
 
-    let case = unconfirmed.storage.conditions().unwrap().cases("takeover-unconfirmed").remove(0);
-    let takeover_code = case.detail.rsplit_once('=').map(|(_, code)| code.into());
+    let takeover_code = code(&unconfirmed);
     let _confirmed = Broker::start(&cluster, &topic, Options { takeover_code, ..options(2) }).await;
     assert_eq!(find_stranded(&host).await.unwrap().objects().len(), 1);
 }
@@ -175,6 +209,6 @@ async fn the_start_after_a_restore_reports_the_first_missing_offset_unasked() {
         assert!(within(seconds(5), async || !cases().is_empty()).await, "{has_segments}");
         assert!(cases()[0].detail.contains("at offset 17,"), "{:?}", cases());
         broker.storage.delete_records(&broker.logs[&log], Offset(19)).await.unwrap();
-        broker.await_conditions("database-restored").await;
+        broker.await_conditions("database-restored takeover-unconfirmed").await;
     }
 }

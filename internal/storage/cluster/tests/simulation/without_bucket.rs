@@ -1,10 +1,14 @@
 //! A cluster whose database keeps the objects.
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_conformance::schema;
 use ottla_records::{Offset, Outcome, ProducerInstance};
-use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, Storage, TopicRow, TransactionStore};
-use ottla_storage_cluster::JoinError;
+use ottla_storage::{
+    GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, Storage,
+    TopicRow, TransactionStore, gaps::SKIPPED_OFFSETS,
+};
+use ottla_storage_cluster::{JoinError, Options};
 use ottla_storage_sim::{Faults, SimCluster};
 use ottla_testing_internal::within;
 use tokio::time::{Instant, sleep};
@@ -102,7 +106,7 @@ async fn a_broker_that_has_lost_records_fences_clients_and_raises_epochs_before_
         next.write(log, batch(2, 10)).await.unwrap();
         assert!(next.epoch(log).unwrap() > seen);
         assert_eq!(next.conditions(), "database-restored");
-        assert_eq!(next.logs[&log].end_of_epoch(seen).unwrap().end_offset, Offset(1));
+        assert_eq!(next.logs[&log].end_of_epoch(seen).unwrap().end_offset, Offset(1 + SKIPPED_OFFSETS));
         let row = cluster.stores().load_transactions("", 1).await.unwrap().remove(0);
         assert!(row.is_previous_fenced && row.outcome == Some(Outcome::Abort), "{row:?}");
     }
@@ -180,4 +184,85 @@ async fn a_crash_an_orderly_move_and_a_failover_with_a_witness_abort_nothing() {
     let (_new, ()) = tokio::join!(Broker::start(&cluster, &topic, options(2)), thaw);
     assert!(!is_aborted(&cluster).await);
     assert_eq!(warnings::count("If you have restored"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_commit_on_the_machine_tells_a_snapshot_from_a_crash() {
+    for is_killed in [false, true] {
+        let (cluster, topic, first) = with_transaction().await;
+        first.storage.close().await.unwrap();
+        let machines = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let start_on = async |machine: usize| {
+            let commit_directory = Some(machines[machine].path().into());
+            Broker::start(&cluster, &topic, Options { commit_directory, ..options(1 + machine as i32) }).await
+        };
+        let stop = async |broker: Broker| {
+            if is_killed {
+                sleep(seconds(5)).await;
+                broker.host.kill();
+            } else {
+                broker.storage.close().await.unwrap();
+            }
+        };
+        stop(start_on(0).await).await;
+        cluster.restore(cluster.snapshot());
+        let brokers = [start_on(0).await, start_on(1).await];
+        assert!(!is_aborted(&cluster).await);
+
+        let snapshot = cluster.snapshot();
+        for broker in brokers {
+            stop(broker).await;
+        }
+        cluster.restore(snapshot);
+        let restored = start_on(0).await;
+        assert!(is_aborted(&cluster).await);
+
+        // The file of the other machine causes no second takeover.
+        coordinate(&cluster, &topic, ProducerInstance::new(7, 0), Step::Add(topic.logs[0])).await;
+        stop(restored).await;
+        let _other = start_on(1).await;
+        assert!(!is_aborted(&cluster).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_rejoin_only_if_all_brokers_were_down() {
+    let (cluster, topic) = cluster(1).await;
+    let (cluster, stores) = (cluster.without_bucket(), cluster.stores());
+    let row = GroupRow {
+        id: "billing".into(),
+        kind: GroupKind::Classic,
+        epoch: 7,
+        protocol_type: String::new(),
+        state: Bytes::new(),
+        empty_since: None,
+    };
+    let member = MemberRow {
+        member_id: "first".into(),
+        instance_id: None,
+        client_id: String::new(),
+        client_host: String::new(),
+        state: Bytes::new(),
+    };
+    let join = vec![GroupChange::PutGroup(row.clone()), GroupChange::PutMember { group: row.id, member }];
+    let members = async || stores.load_group("billing").await.unwrap().unwrap().members.len();
+    stores.change_groups(join.clone()).await.unwrap();
+    // The first start follows an import.
+    let first = Broker::start(&cluster, &topic, options(1)).await;
+    let mut last = Broker::start(&cluster, &topic, options(2)).await;
+    first.storage.close().await.unwrap();
+    cluster.fail_over();
+    sleep(seconds(5)).await;
+    assert_eq!(members().await, 1);
+
+    for is_killed in [false, true] {
+        stores.change_groups(join.clone()).await.unwrap();
+        if is_killed {
+            last.host.kill();
+        } else {
+            last.storage.close().await.unwrap();
+        }
+        last = Broker::start(&cluster, &topic, options(3 + i32::from(is_killed))).await;
+        assert_eq!(members().await, 0);
+    }
 }
