@@ -3,9 +3,11 @@
 A driver gets the variables BOOTSTRAP, TOPIC, PARTITIONS and PRODUCERS. Each of its producers sends one record a second to each
 partition. A value is `PRODUCER-NUMBER`, followed by spaces. Every tenth record of producer 0 has 100 KB. One group consumer reads the topic.
 The driver prints a line `EVENT PARTITION VALUE` for each record, where the event is `written`, `failed` or `read`.
+A transaction has the records of one second. Those of every second producer stay open for OPEN_SECONDS, if that is set.
 """
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
 import threading
@@ -51,14 +53,15 @@ class Progress:
 class Client:
     """The producers and the consumer of one driver. Its topic has its name."""
 
-    def __init__(self, name: str, host: Host, command: list[str], bootstrap: str, log: Path) -> None:
+    def __init__(self, name: str, command: list[str], bootstrap: str, log: Path) -> None:
         self.name, self.is_transactional = name, name.endswith("transactions")
         producers = 8 if self.is_transactional else 4
         self.writes, self.reads = Progress(producers * PARTITIONS), Progress(PARTITIONS)
         self.values: dict[str, set[str]] = {"written": set(), "failed": set(), "read": set()}
-        variables = [f"BOOTSTRAP={bootstrap}", f"TOPIC={name}", f"PARTITIONS={PARTITIONS}", f"PRODUCERS={producers}"]
+        self.written_at: dict[str, float] = {}
+        variables = {"BOOTSTRAP": bootstrap, "TOPIC": name, "PARTITIONS": str(PARTITIONS), "PRODUCERS": str(producers)}
         with log.open("w") as errors:
-            self.process = subprocess.Popen(host.command("env", *variables, *command), stdout=subprocess.PIPE, stderr=errors, text=True)
+            self.process = subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE, stderr=errors, text=True)
         threading.Thread(target=self.listen, daemon=True).start()
 
     def listen(self) -> None:
@@ -66,6 +69,7 @@ class Client:
         for event, partition, value in (line.split() for line in self.process.stdout if line.endswith("\n")):
             self.values[event].add(value)
             if event == "written":
+                self.written_at[value] = time.monotonic()
                 self.writes.note(value.partition("-")[0], int(partition))
             elif event == "read":
                 self.reads.note("group", int(partition))

@@ -48,7 +48,7 @@ class Site:
         self.await_health()
         self.ottla("topic", "create", Probe.TOPIC, *commands, "--partitions", str(PARTITIONS))
         self.probe = Probe(self.hosts)
-        self.clients = [Client(name, self.application, command, self.bootstrap, LOGS / f"{name}.log") for name, command in commands.items()]
+        self.clients = [Client(name, self.application.command(*command), self.bootstrap, LOGS / f"{name}.log") for name, command in commands.items()]
         until("the clients", self.is_steady, 120)
 
     def ottla(self, *arguments: str) -> str:

@@ -1,4 +1,8 @@
-"""The driver for librdkafka. With the argument `transactions`, the records of each second are a transaction with offsets. ledger.py describes the rest."""
+"""The driver for librdkafka. ledger.py describes the variables and the output.
+
+With the argument `transactions`, the producers run transactions with offsets. With `idempotent`, they are idempotent, and the group
+has the protocol of KIP-848.
+"""
 from __future__ import annotations
 
 import itertools
@@ -14,6 +18,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 TOPIC, PARTITIONS = os.environ["TOPIC"], int(os.environ["PARTITIONS"])
 SETTINGS = {"bootstrap.servers": os.environ["BOOTSTRAP"]}
 CALL_SECONDS = 20
+IS_IDEMPOTENT = sys.argv[1:] == ["idempotent"]
 
 
 def report(event: str, partition: int | None, value: bytes | None) -> None:
@@ -28,11 +33,18 @@ def produce(index: int) -> None:
     def note(error: KafkaError | None, record: Message) -> None:
         report("failed" if error else "written", record.partition(), record.value())
 
-    producer = Producer(SETTINGS)
-    for number in itertools.count():
-        producer.produce(TOPIC, value_of(index, number), partition=number % PARTITIONS, on_delivery=note)
-        time.sleep(1 / PARTITIONS)
-        producer.poll(0)
+    numbers = itertools.count()
+    # After a fatal error, a new producer goes on.
+    while True:
+        producer = Producer({**SETTINGS, "enable.idempotence": IS_IDEMPOTENT})
+        try:
+            for number in numbers:
+                producer.produce(TOPIC, value_of(index, number), partition=number % PARTITIONS, on_delivery=note)
+                time.sleep(1 / PARTITIONS)
+                producer.poll(0)
+        except KafkaException as error:
+            print(time.strftime("%H:%M:%S"), index, error, file=sys.stderr)
+            report("failed", number % PARTITIONS, value_of(index, number))
 
 
 def repeat(call: Callable[[float], None]) -> None:
@@ -59,6 +71,7 @@ def transact(index: int) -> None:
                 for partition, value in enumerate(values):
                     producer.produce(TOPIC, value, partition=partition)
                 repeat(partial(producer.send_offsets_to_transaction, [TopicPartition(TOPIC, 0, 1)], group))
+                time.sleep(index % 2 * float(os.environ.get("OPEN_SECONDS", 0)))
                 repeat(producer.commit_transaction)
                 for partition, value in enumerate(values):
                     report("written", partition, value)
@@ -70,7 +83,8 @@ def transact(index: int) -> None:
 
 
 def consume() -> None:
-    consumer = Consumer({**SETTINGS, "group.id": TOPIC, "auto.offset.reset": "earliest"})
+    protocol = "consumer" if IS_IDEMPOTENT else "classic"
+    consumer = Consumer({**SETTINGS, "group.id": TOPIC, "group.protocol": protocol, "auto.offset.reset": "earliest"})
     consumer.subscribe([TOPIC])
     while True:
         if (record := consumer.poll(1)) is not None and not record.error():

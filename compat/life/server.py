@@ -1,0 +1,65 @@
+"""The brokers of one address: the first one, its replacement, and the cluster that they grow into."""
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import urllib.request
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from launcher import Process, free_address, until
+
+WORK, LOGS = Path(os.environ["WORK"]), Path(os.environ["LOGS"])
+CLUSTER = ["--cluster", os.environ["DATABASE"], "--bucket", "s3://ottla/cluster"]
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+class Server:
+    """A single broker. All have the same configuration, apart from their directories and their consoles."""
+
+    def __init__(self, name: str, address: str, mqtt_address: str) -> None:
+        self.data, self.config, self.http = WORK / name, WORK / f"{name}.toml", free_address()
+        settings = {"data": self.data, "listeners": f"PLAINTEXT://{address}", "mqtt.listen": mqtt_address, "http.listen": self.http,
+                    "bucket.url": "s3://ottla/backup", "log.retention.check.interval.ms": 5000}
+        self.config.write_text("".join(f'"{name}" = "{value}"\n' for name, value in settings.items()))
+        self.process = Process(LOGS / f"{name}.log", [os.environ["OTTLA"], "serve", "--config", str(self.config), "--failover"])
+
+    def metric(self, name: str) -> float | None:
+        with HTTP.open(f"http://{self.http}/metrics", timeout=30) as answer:
+            found = re.search(rf"^{name} (\S+)", answer.read().decode(), re.MULTILINE)
+        return float(found[1]) if found else None
+
+    def await_backup(self) -> None:
+        """Waits until the bucket has all records, and is the only place of some."""
+        until("the backup", lambda: self.metric("ottla_backup_lag_bytes") == 0 and self.metric("ottla_backup_remote_bytes"), 1800)
+
+    def die(self) -> None:
+        self.process.kill()
+        shutil.rmtree(self.data)
+
+    def run_import(self, log_name: str, code: int) -> str:
+        command = [os.environ["OTTLA"], "cluster", "import", str(self.data), "--config", str(self.config), *CLUSTER]
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        (LOGS / f"{log_name}.log").write_text(done.stdout)
+        assert done.returncode == code, f"the import ended with {done.returncode}: {done.stdout[-2000:]}"
+        return done.stdout
+
+    def delete_data_and_backup(self) -> None:
+        shutil.rmtree(self.data)
+        shutil.rmtree(Path(os.environ["OBJECTS"]) / "backup")
+
+
+def start_cluster(import_output: str) -> list[Process]:
+    """Starts three brokers with the configuration that the import has printed. The first has the addresses of the single one."""
+    config = WORK / "cluster.toml"
+    config.write_text(import_output.partition("# --- ottla.toml for the cluster ---")[2].partition("# --- end of ottla.toml ---")[0])
+    command = [os.environ["OTTLA"], "serve", "--config", str(config)]
+    commands = [command]
+    for node in 1, 2:
+        address = free_address()
+        commands.append([*command, f"--node-id={node}", f"--listen={address}", f"--advertise={address}", f"--mqtt={free_address()}",
+                         "--set=http.listen=off"])
+    variables = {"PGPASSWORD": urlsplit(os.environ["DATABASE"]).password or ""}
+    return [Process(LOGS / f"broker-{node}.log", it, variables) for node, it in enumerate(commands)]
