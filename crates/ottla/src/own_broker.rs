@@ -65,7 +65,7 @@ fn read(given: Given<'_>) -> Result<Option<OwnBroker>, Box<dyn Error>> {
     let mut own = OwnBroker {
         seed: if is_localhost { format!("localhost:{}", address.port()) } else { address.to_string() },
         address,
-        advertised: advertised(&config, listener).map(|it| (it.host.clone(), it.port)),
+        advertised: config.advertised(listener).map(|it| (it.host.clone(), it.port)),
         properties: Vec::new(),
         certificates: Vec::new(),
     };
@@ -101,7 +101,7 @@ fn choose<'a>(config: &'a Config, given: Given<'_>) -> Option<&'a Listener> {
     let fitting =
         known.filter(|it| given.protocol().is_none_or(|name| name.eq_ignore_ascii_case(it.protocol.name())));
     fitting.min_by_key(|it| {
-        let hides_other_brokers = is_in_cluster && advertised(config, it).is_some_and(is_loopback);
+        let hides_other_brokers = is_in_cluster && config.advertised(it).is_some_and(is_loopback);
         let ignores_login = given.has_login() && !it.protocol.sasl;
         let effort = match (it.protocol.sasl, it.protocol.tls) {
             (false, false) => 0,
@@ -111,14 +111,6 @@ fn choose<'a>(config: &'a Config, given: Given<'_>) -> Option<&'a Listener> {
         };
         (ignores_login, effort, hides_other_brokers, it.address.port() != USUAL_PORT)
     })
-}
-
-fn advertised<'a>(config: &'a Config, listener: &Listener) -> Option<&'a HostPort> {
-    let fitting = config
-        .advertise
-        .iter()
-        .filter(|it| it.listener.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&listener.name)));
-    fitting.min_by_key(|it| it.listener.is_none()).map(|it| &it.address)
 }
 
 fn mechanism(settings: &BrokerSettings) -> Option<Pair> {

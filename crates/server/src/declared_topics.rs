@@ -7,12 +7,12 @@ use std::{collections::HashSet, sync::Arc};
 
 use ottla_engine::{
     AlterError, Broker, CreateError, Topic,
-    settings::{BrokerSettings, Described, Kind, SettingChange, SettingChanges, describe_topic},
+    settings::{Described, Kind, SettingChange, SettingChanges, describe_topic},
 };
 use ottla_lean::LeanSort;
 use thiserror::Error;
 
-use crate::config::{DeclaredTopic, Place};
+use crate::config::{DeclaredTopic, Place, is_for_single_broker};
 
 /// A declared topic cannot be created.
 #[derive(Debug, Error)]
@@ -71,7 +71,7 @@ async fn create_missing(
     for &declared in declared {
         match topics.named(&declared.name) {
             Some(topic) => {
-                if let Some(difference) = difference(declared, topic, &broker.settings(), command_flags) {
+                if let Some(difference) = difference(declared, topic, broker, command_flags) {
                     // No condition: a client may have changed the topic on purpose.
                     tracing::warn!("{difference}");
                 }
@@ -107,7 +107,7 @@ async fn create_missing(
 fn difference(
     declared: &DeclaredTopic,
     topic: &Topic,
-    broker: &BrokerSettings,
+    broker: &Broker,
     command_flags: &str,
 ) -> Option<String> {
     let DeclaredTopic { name, place, partitions, settings, .. } = declared;
@@ -130,8 +130,12 @@ fn difference(
             parts.push(format!("order.view: {wanted} declared, {actual} in the topic"));
         }
         // Not every topic lists its read-only settings.
-        let changeable = |settings| describe_topic(settings, broker).filter(|it| !it.read_only);
+        let defaults = broker.settings();
+        let changeable = |settings| describe_topic(settings, &defaults).filter(|it| !it.read_only);
         let pairs = changeable(settings).zip(changeable(&topic.given));
+        // An imported topic keeps the settings that a cluster ignores.
+        let is_in_cluster = broker.capabilities().moves_shards;
+        let pairs = pairs.filter(|(wanted, _)| !is_in_cluster || !is_for_single_broker(wanted.name));
         // A view has settings from its topic.
         let pairs = pairs.filter(|(wanted, _)| !topic.is_view() || settings.given(wanted.name).is_some());
         for (wanted, actual) in pairs.filter(|(wanted, actual)| meaning(wanted) != meaning(actual)) {

@@ -1,6 +1,7 @@
 //! Renews the broker's certificate if it comes from the [authority](crate::authority) of `ottla init`.
 //!
-//! This module only replaces the file, in one rename. `listener_security.rs` notices the change, as it does for any certificate.
+//! This module only replaces the file, in one rename, and adds the hosts of a cluster's broker to the names.
+//! `listener_security.rs` notices the change, as it does for any certificate.
 //! A certificate from another authority is never replaced. A missing file is written again.
 
 use std::{
@@ -31,7 +32,7 @@ use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted
 
 use crate::{
     authority::{Authority, BROKER_FILE, CERTIFICATE_FILE, DAY, KEY_FILE, NAMES_FILE, server_name},
-    config::Config,
+    config::{Config, Listener},
 };
 
 /// This is short, so that a new name or a corrected clock takes effect soon.
@@ -46,12 +47,7 @@ pub(crate) fn start(
 ) -> Arc<OnceLock<Arc<TimeJudge>>> {
     let time = Arc::new(OnceLock::new());
     let listeners = config.listeners.iter().chain(&config.mqtt.listeners).filter(|it| it.protocol.tls);
-    let directories = listeners.filter_map(|listener| {
-        let settings = config.settings_of(&listener.name).ok()?;
-        let file = PathBuf::from(settings.given("ssl.keystore.location")?.to_string());
-        let dir = file.parent().filter(|_| file.ends_with(BROKER_FILE))?;
-        dir.join(NAMES_FILE).exists().then(|| dir.to_owned())
-    });
+    let directories = listeners.filter_map(|listener| own_directory(config, listener));
     for dir in SortedSet::from_iter(directories) {
         let mut renewal =
             Renewal { dir, clock: clock.clone(), time: time.clone(), conditions: conditions.clone() };
@@ -71,6 +67,29 @@ pub(crate) fn start(
     time
 }
 
+/// The directory of `ottla init`, if the listener's certificate is there.
+pub fn own_directory(config: &Config, listener: &Listener) -> Option<PathBuf> {
+    let settings = config.settings_of(&listener.name).ok()?;
+    let file = PathBuf::from(settings.given("ssl.keystore.location")?.to_string());
+    let dir = file.parent().filter(|_| file.ends_with(BROKER_FILE))?;
+    dir.join(NAMES_FILE).exists().then(|| dir.to_owned())
+}
+
+/// Adds a name to the list in this directory, and renews the certificate.
+pub(crate) fn add_name(dir: &Path, name: &str, clock: &dyn Clock) -> Result<(), String> {
+    let mut list = File::options().append(true).open(dir.join(NAMES_FILE)).map_err(about(NAMES_FILE))?;
+    // Brokers that share the directory may start together.
+    list.lock().map_err(about(NAMES_FILE))?;
+    if !read_names(dir)?.iter().any(|it| it == name) {
+        list.write_all(format!("\n{name}\n").as_bytes()).map_err(about(NAMES_FILE))?;
+    }
+    renew_if_due(dir, since_1970(clock), &|| clock.is_synchronized()).map(drop)
+}
+
+fn since_1970(clock: &dyn Clock) -> Duration {
+    Duration::from_millis(clock.wall().0.try_into().unwrap_or(0))
+}
+
 /// The renewal of one directory's certificate.
 struct Renewal {
     dir: PathBuf,
@@ -81,7 +100,7 @@ struct Renewal {
 
 impl Renewal {
     fn check(&self) {
-        let now = Duration::from_millis(self.clock.wall().0.try_into().unwrap_or(0));
+        let now = since_1970(&*self.clock);
         let is_confirmed =
             || self.time.get().map_or_else(|| self.clock.is_synchronized(), |it| it.is_confirmed());
         let file = self.dir.join(BROKER_FILE).display().to_string();

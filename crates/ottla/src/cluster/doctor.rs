@@ -165,7 +165,7 @@ pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
 }
 
 /// Leaves the connections to the last primary in `meta`.
-async fn check_database(
+pub(super) async fn check_database(
     database: &Postgres,
     mut settings: BrokerSettings,
     meta: &mut Option<Arc<dyn Meta>>,
@@ -295,7 +295,7 @@ async fn refuse_unused_folder(url: &str, bucket: &dyn Objects) -> Result<(), Obj
     Err(ObjectError::Failed(why.into()))
 }
 
-fn check_bucket(
+pub(super) fn check_bucket(
     url: &str,
     facts: Result<BucketFacts, JoinError>,
     has_database: bool,

@@ -36,9 +36,7 @@ pub fn run(command: ClusterCommand) -> ExitCode {
         ClusterCommand::Repair { location, records, yes, .. } => {
             load(location).and_then(|config| repair::run(&config, records, yes))
         }
-        ClusterCommand::Import { dir, location } => {
-            load(location).and_then(|config| import::run(&config, &dir))
-        }
+        ClusterCommand::Import { dir, location, dry_run } => import::run(&location.into(), &dir, dry_run),
         ClusterCommand::Move { location } => load(location).and_then(|config| moving::run(&config)),
     };
     done.unwrap_or_else(|error| report(&error))
@@ -52,10 +50,15 @@ pub fn report(error: &ServeError) -> ExitCode {
 
 fn load(location: ClusterLocation) -> Result<Config, ServeError> {
     let config = config::load(&location.into(), &Machine)?;
-    if !is_configured(&config)? {
+    expect_cluster(&config)?;
+    Ok(config)
+}
+
+fn expect_cluster(config: &Config) -> Result<(), ServeError> {
+    if !is_configured(config)? {
         return Err(config
             .fault("", DATABASE, "name the cluster with --cluster URL, and --bucket URL if it has one")
             .into());
     }
-    Ok(config)
+    Ok(())
 }

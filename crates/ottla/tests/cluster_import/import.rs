@@ -67,6 +67,7 @@ fn clients_find_everything_again_and_continue() {
     let output = site.run(&import, 0);
     assert!(output.contains("aborted the open transaction of \"late\""), "{output}");
     assert!(output.contains("imported 8 topics"), "{output}");
+    fs::remove_file(data.join("moved-to-cluster")).unwrap();
     assert_eq!(files(&data), untouched);
     assert!(site.run(&import, 4).contains("this cluster is not empty: it has topics"));
     assert_eq!(site.sql("SELECT min(epoch) > 1 FROM shard"), "t");

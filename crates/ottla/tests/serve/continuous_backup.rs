@@ -368,7 +368,7 @@ fn contradicting_settings_create_no_data() {
         (&[cluster, "--restore"], "restore its database"),
         (&[cluster, "--from-snapshot"], "of a single broker"),
         (&["--bucket", &site.url, "--restore", "--from-snapshot"], "leave out one"),
-        (&[cluster, "--set=bucket.url=file:///mnt/backup"], "for a single broker"),
+        (&[cluster, "--set=bucket.url=s3://backups/events"], "for a single broker"),
     ] {
         site.check_refused(args, 2, text);
     }

@@ -186,6 +186,21 @@ pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -
     Ok(layer)
 }
 
+/// The value of a setting that counts, unless it is empty.
+pub fn last_value<'a>(layers: &'a [Layer], name: &str) -> Option<&'a str> {
+    let (_, given) = layers.iter().flat_map(|it| &it.settings).rfind(|(other, _)| *other == name)?;
+    Some(given.value.trim()).filter(|it| !it.is_empty())
+}
+
+/// Removes some settings from all layers, and returns their names and places.
+pub fn remove(layers: &mut [Layer], is_meant: impl Fn(&str, &Place) -> bool) -> Vec<(&'static str, Place)> {
+    let is_meant = &is_meant;
+    let removed = layers
+        .iter_mut()
+        .flat_map(|layer| layer.settings.extract_if(.., move |(name, given)| is_meant(name, &given.place)));
+    removed.map(|(name, given)| (name, given.place)).collect()
+}
+
 fn set_once<T>(slot: &mut Option<Placed<T>>, name: &str, given: Placed<T>) -> Result<(), ConfigError> {
     match slot {
         Some(earlier) => Err(twice(name, &earlier.place, given.place)),

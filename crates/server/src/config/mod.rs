@@ -9,6 +9,7 @@ mod address;
 mod admin;
 pub(crate) mod bucket;
 pub(crate) mod cluster;
+mod conversion;
 mod file;
 pub(crate) mod http;
 mod image;
@@ -26,6 +27,7 @@ mod values;
 mod warnings;
 
 use std::{
+    collections::HashSet,
     env,
     ffi::OsString,
     fmt,
@@ -43,6 +45,8 @@ use ottla_text::{Fallback, decode, home, urls::without_secrets};
 use thiserror::Error;
 
 pub use address::HostPort;
+#[doc(hidden)]
+pub use conversion::{Conversion, KnownBackup, is_for_single_broker};
 pub use image::Image;
 pub use listeners::{Advertised, Listener};
 pub use memory::MemoryLimit;
@@ -144,6 +148,29 @@ impl Config {
             applied.map_err(|error| self.error(given.place.clone(), error))?;
         }
         Ok(settings)
+    }
+
+    /// The first address of each of Kafka's listeners.
+    #[doc(hidden)]
+    pub fn named_listeners(&self) -> impl Iterator<Item = &Listener> {
+        let mut names = HashSet::new();
+        self.listeners.iter().filter(move |it| names.insert(it.name.clone()))
+    }
+
+    /// The configured address that the clients of a listener are told.
+    #[doc(hidden)]
+    pub fn advertised(&self, listener: &Listener) -> Option<&HostPort> {
+        let is_meant = |name: &String| name.eq_ignore_ascii_case(&listener.name);
+        let fitting = self.advertise.iter().filter(|it| it.listener.as_ref().is_none_or(is_meant));
+        fitting.min_by_key(|it| it.listener.is_none()).map(|it| &it.address)
+    }
+
+    /// The host that a broker of a cluster advertises for a listener. `None` if it listens on all addresses, and has no `advertise`.
+    #[doc(hidden)]
+    pub fn advertised_host(&self, listener: &Listener) -> Option<String> {
+        let ip = listener.address.ip();
+        let given = self.advertised(listener).map(|it| it.host.clone());
+        given.or_else(|| (!ip.is_unspecified()).then(|| ip.to_string()))
     }
 
     /// The source addresses of the container's host, if `localhost` reaches this listener.
@@ -313,26 +340,48 @@ impl Host for Machine {
 
 /// Loads the configuration from the flags, the environment and the file that the flags name.
 pub fn load(args: &Flags, machine: &impl Host) -> Result<Config, ConfigError> {
-    let image = Image::find(machine);
-    let path = args.config.clone().or_else(|| image.as_ref()?.file(machine));
-    let args = &Flags { config: path, ..args.clone() };
-    let file = args.config.as_deref().map(|path| read(path, machine)).transpose()?;
-    let mut layered = Layered::parse(args, machine.variables(), file)?;
-    if let Some(image) = &image {
-        layered.layers.insert(0, image.layer(machine)?);
+    Sources::read(args, machine)?.load(machine, |_| {})
+}
+
+/// The flags, and the content of the configuration file. That may be a pipe, which can be read only once.
+#[derive(Clone)]
+struct Sources {
+    args: Flags,
+    file: Option<Vec<u8>>,
+}
+
+impl Sources {
+    fn read(args: &Flags, machine: &impl Host) -> Result<Self, ConfigError> {
+        let path = args.config.clone().or_else(|| Image::find(machine)?.file(machine));
+        let file = path.as_deref().map(|path| read(path, machine)).transpose()?;
+        Ok(Self { args: Flags { config: path, ..args.clone() }, file })
     }
-    let mut config = Config { image, ..layered.resolve(machine)? };
-    bucket::refuse_ignored_key(&config, machine)?;
-    if args.config.is_none() {
-        let places =
-            [Path::new("ottla.toml"), &config.data.join("ottla.toml"), Path::new("/etc/ottla/ottla.toml")];
-        let unread = places.into_iter().find(|path| machine.read(path, 0).is_ok()).map(Path::display);
-        config
-            .notes
-            .extend(unread.map(|path| format!("{path} was not read; to use it, add --config {path}")));
+
+    /// `edit` may change the layers before they are checked.
+    fn load(self, machine: &impl Host, edit: impl FnOnce(&mut [Layer])) -> Result<Config, ConfigError> {
+        let Self { args, file } = self;
+        let image = Image::find(machine);
+        let mut layered = Layered::parse(&args, machine.variables(), file)?;
+        if let Some(image) = &image {
+            layered.layers.insert(0, image.layer(machine)?);
+        }
+        edit(&mut layered.layers);
+        let mut config = Config { image, ..layered.resolve(machine)? };
+        bucket::refuse_ignored_key(&config, machine)?;
+        if args.config.is_none() {
+            let places = [
+                Path::new("ottla.toml"),
+                &config.data.join("ottla.toml"),
+                Path::new("/etc/ottla/ottla.toml"),
+            ];
+            let unread = places.into_iter().find(|path| machine.read(path, 0).is_ok()).map(Path::display);
+            config
+                .notes
+                .extend(unread.map(|path| format!("{path} was not read; to use it, add --config {path}")));
+        }
+        admin::configure(&mut config)?;
+        Ok(config)
     }
-    admin::configure(&mut config)?;
-    Ok(config)
 }
 
 /// Loads the configuration of a server inside another program. That program's variables are not meant for it. Its ports are
@@ -401,6 +450,7 @@ impl Layered {
     fn resolve(mut self, machine: &impl Host) -> Result<Config, ConfigError> {
         let references = Vec::from_iter(self.layers.iter_mut().flat_map(|it| mem::take(&mut it.references)));
         bucket::assign_flag(&mut self.layers);
+        bucket::set_backup_aside(&mut self.layers);
         let config =
             self.merge(machine).map_err(|error| error.without_secrets().with_references(&references))?;
         let config = Config { references, ..config };

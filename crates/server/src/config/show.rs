@@ -90,8 +90,15 @@ fn assignment(key: &str, value: Option<&Value>) -> String {
     match value {
         None => format!("# {key} is not set"),
         Some(value) if is_secret(key, value) => format!("# {key} is set, but hidden"),
-        Some(value @ (Value::Boolean(_) | Value::Number(_) | Value::Double(_))) => format!("{key} = {value}"),
-        Some(value) => format!("{key} = {}", string(&value.to_string())),
+        Some(value) => format!("{key} = {}", toml(value)),
+    }
+}
+
+/// A value in TOML, even if it is a secret.
+pub(super) fn toml(value: &Value) -> String {
+    match value {
+        Value::Boolean(_) | Value::Number(_) | Value::Double(_) => value.to_string(),
+        _ => string(&value.to_string()),
     }
 }
 
@@ -103,13 +110,13 @@ fn is_secret(key: &str, value: &Value) -> bool {
 }
 
 /// A key, with quotes if TOML needs them.
-fn key(name: &str) -> String {
+pub(super) fn key(name: &str) -> String {
     let is_bare = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if !name.is_empty() && name.bytes().all(is_bare) { name.into() } else { string(name) }
 }
 
 /// A string in quotes.
-fn string(text: &str) -> String {
+pub(super) fn string(text: &str) -> String {
     let mut quoted = String::from("\"");
     for char in text.chars() {
         match char {

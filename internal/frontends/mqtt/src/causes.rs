@@ -2,6 +2,16 @@
 
 use ottla_storage::conditions::{AFTER_REFUSAL, Cause, Command, Severity};
 
+pub(crate) static DEVICES_MISSING: Cause = Cause {
+    code: "mqtt-devices-missing",
+    severity: Severity::Warning,
+    what: "No MQTT client has reached the active broker.",
+    why: "Devices that know only the address of the former single broker cannot connect.",
+    fix: "Start that broker with MQTT, which then returns to it. To prevent such outages, let its name lead to all brokers.",
+    command: None,
+    ends_after: None,
+};
+
 pub(crate) static REFUSED_MESSAGES: Cause = Cause {
     code: "refused-messages",
     severity: Severity::Warning,

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `start`, `run` | open the server, and start its tasks |
 //! | `server` | the configuration, and the state that all tasks share |
-//! | `standby`, `term` | in a cluster: when this broker runs the server, and until when that may write |
+//! | `standby`, `home`, `term` | in a cluster: when this broker runs the server, and until when that may write |
 //! | `connection` | one client: from packets to calls of the hub, and back |
 //! | `access`, `permissions` | check passwords and permissions; find the permissions that are filters |
 //! | `wills` | publishes the wills that are due |
@@ -41,6 +41,7 @@ mod follower;
 mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod home;
 mod hub;
 mod index;
 mod indexer;
@@ -66,6 +67,7 @@ mod term;
 mod validation;
 mod wills;
 
+pub use home::home_note;
 pub use journal::imported_logs;
 pub use routes::{Route, RouteError, Routes};
 pub use server::{ListenerSecurity, MqttConfig, StartError};

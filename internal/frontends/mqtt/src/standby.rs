@@ -2,7 +2,15 @@
 //!
 //! Each run begins like a start after a crash, and shares no state with the run before it.
 
-use std::{cell::RefCell, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    error::Error,
+    future::pending,
+    pin::pin,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_engine::{Broker, MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, Topic};
 use ottla_lean::SortedSet;
@@ -10,9 +18,14 @@ use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, NetworkThread};
 use ottla_records::LogId;
 use ottla_storage::{Cluster, Shard};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{
+    causes::DEVICES_MISSING,
+    home,
     run::{Calls, Stored},
     server::{ListenerSecurity, MqttConfig, Server},
     term::Term,
@@ -22,6 +35,8 @@ use crate::{
 const LAST_CHECKPOINT_MAX: Duration = Duration::from_secs(3);
 /// After a takeover has failed, the broker leaves MQTT to the others for this long.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+/// The home waits this long instead, while another broker serves. Each of its attempts disconnects all clients.
+const HOME_FAILURE_PAUSE: Duration = Duration::from_mins(10);
 /// How long the listeners may take to open.
 const OPENING_MAX: Duration = Duration::from_secs(5);
 
@@ -42,6 +57,8 @@ pub(crate) struct Standby {
     pub(crate) config: MqttConfig,
     pub(crate) calls: Calls,
     pub(crate) gate: Gate,
+    /// The node id of the [home], if the cluster has one.
+    pub(crate) home: Option<i32>,
     /// Becomes true before the broker leaves the cluster.
     pub(crate) leaving: watch::Receiver<bool>,
     /// The topics of the routes in the journal, when this broker last read it.
@@ -64,7 +81,7 @@ impl Standby {
             let (term, mut appends) = tokio::select! {
                 biased;
                 () = self.leaves() => break,
-                begun = self.until(cluster, || Term::begin(cluster, &self.offer(cluster, SortedSet::new())?)) => begun,
+                begun = self.until(cluster, || Term::begin(cluster, &self.offer_unless_home_does(cluster)?)) => begun,
                 // The gate has closed behind this connection.
                 Some(_) = incoming.next() => continue,
             };
@@ -84,7 +101,8 @@ impl Standby {
                     tokio::select! {
                         biased;
                         () = self.leaves() => break,
-                        _ = timeout(FAILURE_PAUSE, refusing) => {}
+                        () = self.pause_after_failure(cluster) => {}
+                        () = refusing => {}
                     }
                 }
             }
@@ -142,21 +160,27 @@ impl Standby {
         let (stop, stopping) = watch::channel(false);
         let network = NetworkThread { stopping, ..self.network.clone() };
         let server = Rc::new(Server::new(network, self.config.clone(), &stored, term.clone()));
-        let stop_when_leaving = async {
-            self.leaves().await;
+        let is_going_home = Cell::new(false);
+        let stop_when_due = async {
+            tokio::select! {
+                biased;
+                () = self.leaves() => {}
+                () = self.until(cluster, || self.home_offers(cluster).then_some(())) => is_going_home.set(true),
+                () = self.await_devices() => {}
+            }
             self.gate.close();
             stop.send_replace(true);
-            std::future::pending().await
+            if is_going_home.get() { sleep(LAST_CHECKPOINT_MAX).await } else { pending().await }
         };
         let end = tokio::select! {
             biased;
             () = over => End::TermOver,
             // Another broker can delete it at a moment when no offer is accepted.
             () = self.until(cluster, || broker.topics().with_id(server.journal.id).is_none().then_some(())) => End::TermOver,
-            never = stop_when_leaving => never,
+            () = stop_when_due => End::TermOver,
             outcome = server.clone().run(stored, self.calls.clone(), incoming) => {
                 outcome?;
-                if *stop.borrow() { End::Leaving } else { End::Panicked }
+                if is_going_home.get() { End::TermOver } else if *stop.borrow() { End::Leaving } else { End::Panicked }
             }
         };
         tracing::info!("this broker no longer serves MQTT");
@@ -165,6 +189,39 @@ impl Standby {
         server.outbox.close();
         server.hub.borrow().dismiss_all(Reason::SERVER_SHUTTING_DOWN, "the MQTT server moves; connect again");
         Ok(end)
+    }
+
+    fn offer_unless_home_does(&self, cluster: &dyn Cluster) -> Option<SortedSet<Shard>> {
+        if self.home_offers(cluster) {
+            cluster.offer_together(&[]);
+            return None;
+        }
+        self.offer(cluster, SortedSet::new())
+    }
+
+    /// The home, if it is another broker.
+    fn other_home(&self) -> Option<i32> {
+        self.home.filter(|home| *home != self.broker().settings().node_id)
+    }
+
+    fn home_offers(&self, cluster: &dyn Cluster) -> bool {
+        self.other_home().is_some_and(|home| cluster.offers_together(home))
+    }
+
+    /// Never returns.
+    async fn await_devices(&self) {
+        if let Some(home) = self.other_home() {
+            home::await_devices(self.broker(), home).await;
+        }
+        pending().await
+    }
+
+    async fn pause_after_failure(&self, cluster: &dyn Cluster) {
+        sleep(FAILURE_PAUSE).await;
+        if self.home == Some(self.broker().settings().node_id) {
+            let vacancy = self.until(cluster, || cluster.owner_of_together().is_none().then_some(()));
+            let _ = timeout(HOME_FAILURE_PAUSE, vacancy).await;
+        }
     }
 
     /// Offers to lead MQTT's logs, and these shards. Returns all shards of the offer if the cluster has chosen this broker.
@@ -211,12 +268,13 @@ impl Standby {
     }
 }
 
-/// Dropping it closes the listeners, and resets the gauges.
+/// Dropping it closes the listeners, and resets the gauges and the condition.
 struct Closing<'a>(&'a Standby);
 
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
         self.0.gate.close();
+        self.0.broker().conditions().set(&DEVICES_MISSING, Vec::new());
         let it = &self.0.broker().metrics().mqtt;
         for gauge in [&it.active, &it.sessions, &it.subscriptions, &it.retained, &it.memory_bytes] {
             gauge.set(0);

@@ -8,6 +8,7 @@ use ottla_network::{Gate, Network, Threads};
 use tokio::sync::Mutex;
 
 use crate::{
+    home,
     index::Index,
     run::{Calls, Stored, create_topics},
     server::{ListenerSecurity, MqttConfig, Server, StartError},
@@ -23,27 +24,31 @@ pub struct Mqtt {
     /// `None` in a cluster, where each takeover reads it.
     stored: Option<Stored>,
     calls: Calls,
+    home: Option<i32>,
 }
 
 impl Mqtt {
     /// Creates the missing topics. A single broker also checks the stored sessions.
     #[boxed]
     pub async fn open(broker: &Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
+        let mut home = None;
         let stored = if broker.capabilities().moves_shards {
             // Otherwise this fault would show only when another broker has failed.
             Index::check_directory(broker).map_err(|error| StartError::Index(error.to_string()))?;
             create_topics(broker, &config).await?;
+            home = home::read(broker).await?;
             None
         } else {
             Some(Stored::read(broker, &config).await?)
         };
         let calls = Arc::new(Mutex::new(broker.operator().receive_mqtt_calls(config.routes.to_string())));
-        Ok(Self { config, stored, calls })
+        Ok(Self { config, stored, calls, home })
     }
 
     /// Serves these listeners, on one of the network's threads. In a cluster, dropping the result stops the server.
     pub fn serve(self, network: &mut Network, listeners: Vec<Listener>) -> io::Result<Handover> {
-        let (Self { config, stored, calls }, handover) = (self, Handover::default());
+        let Self { config, stored, calls, home } = self;
+        let handover = Handover::default();
         if let Some(stored) = stored {
             network.add(listeners, Threads::One, move |network, mut incoming| async move {
                 let server = Rc::new(Server::new(network, config, &stored, Rc::default()));
@@ -53,7 +58,7 @@ impl Mqtt {
         } else {
             let (gate, leaving) = (Gate::default(), handover.0.subscribe());
             network.add_behind(Some(&gate.clone()), listeners, Threads::One, move |network, incoming| {
-                Standby { network, config, calls, gate, leaving, saved_topics: RefCell::default() }
+                Standby { network, config, calls, gate, home, leaving, saved_topics: RefCell::default() }
                     .run(incoming)
             })?;
         }

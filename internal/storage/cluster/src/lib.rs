@@ -63,6 +63,7 @@ pub use offline::{
     check::{CheckReport, check},
     examine::{BucketFacts, examine_bucket},
     import::{Import, ImportedLog},
+    import_check::check_import,
     repair::{Loss, Repair, RepairError},
     stranded::{Stranded, StrandedError},
 };

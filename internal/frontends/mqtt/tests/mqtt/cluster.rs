@@ -12,7 +12,7 @@ use ottla_records::{ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
 use ottla_storage::{Random, SeededRandom};
 use ottla_testing_internal::{
-    TestBroker,
+    TestBroker, eventually,
     schemas::{IDS, OTHER},
 };
 
@@ -132,6 +132,34 @@ fn other_brokers_come_and_go_unnoticed_and_a_stop_repeats_nothing() {
         site.remove_active();
         publish(site.active(), "a", "second");
         resume(site.active()).expect(&["second"]);
+    });
+}
+
+#[test]
+fn mqtt_returns_to_the_imported_broker_and_its_stand_in_misses_the_devices() {
+    simulate(1, |_| {
+        const CODE: &str = "mqtt-devices-missing";
+        let mut site = Site::start(&[Kind::Plain]);
+        let (owner, note) = ottla_mqtt::home_note(3);
+        let settings = site.members[0].broker.broker().storage().settings();
+        assert!(site.run(settings.replace_settings(owner, note, u64::MAX)).unwrap());
+        site.join(Kind::Mqtt);
+        assert_eq!(site.active().cases(CODE), [""; 0]);
+        pause(61_000);
+        site.active().expect_case(CODE, "in place of broker 3");
+        let mut lamp = resume(site.active());
+        lamp.subscribe("a", 1);
+        publish(site.active(), "a", "first");
+        lamp.expect(&["first"]);
+        lamp.ping();
+        assert_eq!(site.active().cases(CODE), [""; 0]);
+
+        site.join(Kind::Mqtt);
+        assert!(eventually(|| site.active_index() == 2));
+        publish(site.active(), "a", "second");
+        resume(site.active()).expect(&["second"]);
+        site.remove_active();
+        publish(site.active(), "a", "third");
     });
 }
 

@@ -29,28 +29,37 @@ impl Roster {
             let has_anchor = row.together.contains(Shard::ANCHOR) && !lacks(&Shard::ANCHOR);
             (!has_anchor, row.together.iter().filter(lacks).count())
         };
-        let is_candidate = |row: &&BrokerRow| {
+        self.offerers().min_by_key(rank).map(|row| (row.node.id, row.together))
+    }
+
+    /// The brokers whose offers count.
+    pub(crate) fn offerers(&self) -> impl Iterator<Item = &BrokerRow> {
+        self.brokers.iter().filter(|row| {
             !row.together.is_empty() && !matches!(row.condition, Condition::Withdrawn | Condition::Stopping)
-        };
-        self.brokers.iter().filter(is_candidate).min_by_key(rank).map(|row| (row.node.id, row.together))
+        })
     }
 }
 
-/// Stores this broker's offer, and tells the engine when the choice changes.
+/// Stores this broker's offer, and tells the engine when the choice or its candidates change.
 pub(super) async fn offer(
     offers: &watch::Sender<ShardSet>,
     status: &Status,
     incarnation: &Incarnation,
 ) -> Result<Infallible, Lost> {
     let (mut offers, mut rosters) = (offers.subscribe(), incarnation.roster.subscribe());
-    let (mut stored, mut chosen) = (ShardSet::EMPTY, None);
+    let mut stored = ShardSet::EMPTY;
+    let mut chosen = (None, Vec::new());
     loop {
         let offered = *offers.borrow_and_update();
         if std::mem::replace(&mut stored, offered) != offered {
             incarnation.meta.offer_together(offered).await?;
         }
-        let choice = rosters.borrow_and_update().together();
-        if std::mem::replace(&mut chosen, choice) != choice {
+        let choice = {
+            let roster = rosters.borrow_and_update();
+            (roster.together(), Vec::from_iter(roster.offerers().map(|row| row.node.id)))
+        };
+        if chosen != choice {
+            chosen = choice;
             status.announce();
         }
         tokio::select! {

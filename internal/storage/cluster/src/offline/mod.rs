@@ -3,5 +3,6 @@
 pub(crate) mod check;
 pub(crate) mod examine;
 pub(crate) mod import;
+pub(crate) mod import_check;
 pub(crate) mod repair;
 pub(crate) mod stranded;

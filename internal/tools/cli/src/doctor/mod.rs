@@ -6,7 +6,7 @@ mod report;
 
 use std::time::Duration;
 
-pub use self::report::{Check, Fault, Status, command_of};
+pub use self::report::{Check, Fault, Report, Status, command_of};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},

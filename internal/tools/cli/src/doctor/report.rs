@@ -204,6 +204,11 @@ impl Report {
         Self::new(self.checks.into_iter().chain(more).collect())
     }
 
+    /// The status of the worst check.
+    pub fn status(&self) -> Status {
+        self.status
+    }
+
     /// Whether there is a problem, or a warning about the present.
     pub fn needs_attention(&self) -> bool {
         self.checks
