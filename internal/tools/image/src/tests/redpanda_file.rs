@@ -8,7 +8,6 @@ const FILE: &str = "
 redpanda:
   admin: {address: 0.0.0.0, port: 9644}
   node_id: 3
-  seed_servers: []
   kafka_api:
     - {name: out, address: 0.0.0.0, port: 9092, authentication_method: none}
     - {name: in, address: 0.0.0.0, port: 9093}
