@@ -1,6 +1,9 @@
 //! Runs beside the live broker leave the last run little to do, and never change its result.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use ottla_client::{
     Kafka, Record,
@@ -33,7 +36,7 @@ fn the_last_run_copies_only_new_records_and_changed_logs() {
     }
     // A start takes a base, after which segments can leave the disk.
     single.restart();
-    assert!(eventually(|| single.segments_with("tiered 0").is_empty()));
+    assert!(eventually(|| files_with(&single.data().join("logs"), "tiered 0").is_empty()));
     single.transact("spanned", false, &|| single.catch_up(&site, "spanned"));
     let output = site.run(&["serve", "--listen", "127.0.0.1:0", "--set", "http.listen=off"], 4);
     assert!(output.contains("an import is running or was interrupted"), "{output}");
@@ -295,24 +298,16 @@ impl Single {
         set_lags(NEVER, NEVER);
     }
 
-    /// The local segments that have this key, each with its position.
-    fn segments_with(&self, key: &str) -> Vec<(PathBuf, usize)> {
-        let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
-        let segments =
-            list(self.data().join("logs")).flat_map(list).filter(|it| it.extension() == Some("log".as_ref()));
-        Vec::from_iter(segments.filter_map(|path| {
-            let at = fs::read(&path).ok()?.windows(key.len()).position(|it| it == key.as_bytes())?;
-            Some((path, at))
-        }))
-    }
-
+    /// The write-ahead log may still have the batch too, and a repair would take it from there.
     fn damage_and_repair(&self, key: &str) {
-        let (path, at) = self.segments_with(key).remove(0);
-        let mut bytes = fs::read(&path).unwrap();
-        bytes[at] ^= 1;
-        fs::write(path, bytes).unwrap();
+        for (path, at) in files_with(&self.data(), key) {
+            let mut bytes = fs::read(&path).unwrap();
+            bytes[at] ^= 1;
+            fs::write(path, bytes).unwrap();
+        }
         let repaired = binary().args(["storage", "repair", "--yes"]).arg(self.data()).output().unwrap();
-        assert!(repaired.status.success(), "{repaired:?}");
+        let has_loss = String::from_utf8_lossy(&repaired.stdout).contains("is lost");
+        assert!(repaired.status.success() && has_loss, "{repaired:?}");
     }
 
     fn compare_with_plain_import(&self, site: &Site) {
@@ -324,6 +319,15 @@ impl Single {
         assert_eq!(site.sql(wrong_sizes), "0");
         assert!(site.run(&["cluster", "check", "--records"], 0).contains("All records are intact."));
     }
+}
+
+/// The files below a path that have this key, each with its position.
+fn files_with(path: &Path, key: &str) -> Vec<(PathBuf, usize)> {
+    if let Ok(entries) = fs::read_dir(path) {
+        return entries.flatten().flat_map(|entry| files_with(&entry.path(), key)).collect();
+    }
+    let at = fs::read(path).unwrap_or_default().windows(key.len()).position(|it| it == key.as_bytes());
+    Vec::from_iter(at.map(|at| (path.into(), at)))
 }
 
 /// Lets each run fail at this event of the database, from its `count`th time on.
@@ -357,7 +361,10 @@ fn observe(site: &Site) -> SortedMap<String, Vec<String>> {
     let admin = kafka.admin();
     let mut seen = SortedMap::new();
     block_on(async {
-        for name in admin.list_topics().await.unwrap().into_iter().map(|it| it.name) {
+        // Each broker makes up its own offsets for Kafka's internal topics.
+        for name in
+            admin.list_topics().await.unwrap().into_iter().filter(|it| !it.is_internal).map(|it| it.name)
+        {
             let topic = admin.describe_topics([&name]).await.unwrap().remove(0).1.unwrap();
             let settings = admin.describe_configs([ConfigResource::topic(&name)]).await.unwrap();
             let mut facts = vec![format!("{:?} {settings:?}", topic.id)];
