@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TopicId};
-use ottla_storage::StateStoreError;
+use ottla_storage::{SettingsOwner, StateStoreError, note_owner};
 use thiserror::Error;
 use tokio::time::timeout;
 
@@ -155,6 +155,8 @@ fn end_incarnation(incarnation: IncarnationId) -> Sql {
 
 /// The statements that refuse a cluster in use. They need the variables `other` and `content`.
 fn refusals() -> String {
+    // A broker that has only started has left notes.
+    let SettingsOwner::Group(notes) = note_owner("") else { unreachable!("groups own the notes") };
     format!(
         "SELECT node INTO other FROM broker WHERE NOT pg_try_advisory_xact_lock(life # current_setting('ottla.locks')::int) LIMIT 1;
          IF other = {NODE_ID} THEN
@@ -172,7 +174,7 @@ fn refusals() -> String {
                  WHEN EXISTS (SELECT FROM acl) THEN 'ACLs'
                  WHEN EXISTS (SELECT FROM quota) THEN 'quotas'
                  WHEN EXISTS (SELECT FROM registry) THEN 'a schema registry that was used'
-                 WHEN EXISTS (SELECT FROM setting WHERE owner_kind <> 'configuration') THEN 'settings' END;
+                 WHEN EXISTS (SELECT FROM setting WHERE owner_kind <> 'configuration' AND position('{notes}' IN owner) <> 1) THEN 'settings' END;
              IF content IS NOT NULL THEN
                  RAISE 'this cluster is not empty: it has %. Use a new database and a new prefix', content
                  USING ERRCODE = '{REFUSED}';
