@@ -53,6 +53,9 @@ async fn a_dump_at_the_same_address_leaves_the_records_of_a_stopped_original() {
 
         cluster.restore(stopped);
         let original = Broker::start(&cluster, &topic, options(1)).await;
+        // It lacks the dump's mark, so its own takeover needs a confirmation too.
+        original.await_conditions("database-restored takeover-unconfirmed").await;
+        original.cluster().set_takeover_code(code(&original).as_deref());
         assert!(deletes(&cluster, &topic, &original).await);
     }
 }
