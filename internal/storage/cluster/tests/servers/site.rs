@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use ottla_conformance::{bytes, read};
 use ottla_lean::task::spawn;
-use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, Offset, TimestampMs};
+use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, TimestampMs};
 use ottla_storage::{
     AppendError, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
 };
@@ -235,15 +235,18 @@ pub async fn append_record(
 /// The values of all records, which [`append`] wrote.
 pub async fn values(log: &Arc<dyn Log>) -> Vec<String> {
     let (bounds, mut values) = (log.bounds(), Vec::new());
+    let mut next = bounds.log_start;
     loop {
-        let next = Offset(bounds.log_start.0 + values.len() as i64);
         if next == bounds.high_watermark {
             return values;
         }
         let batch =
             Batches::new(bytes(&read(log.clone(), ReadRequest::new(next, 1 << 20)).await.unwrap())).next();
         let batch = batch.unwrap().unwrap();
-        let record = batch.records().unwrap().next().unwrap().unwrap();
-        values.push(String::from_utf8(record.value.unwrap().to_vec()).unwrap());
+        next = batch.header().next_offset();
+        if !crate::simulation::broker::is_gap(batch.header()) {
+            let record = batch.records().unwrap().next().unwrap().unwrap();
+            values.push(String::from_utf8(record.value.unwrap().to_vec()).unwrap());
+        }
     }
 }

@@ -117,7 +117,7 @@ impl Broker {
         while next < bounds.high_watermark {
             let batches = self.read(log, ReadRequest::new(next, 1 << 20)).await.unwrap();
             next = batches.last().unwrap().header().next_offset();
-            numbers.extend(batches.iter().map(number_of));
+            numbers.extend(batches.iter().filter(|it| !is_gap(it.header())).map(number_of));
         }
         numbers
     }
@@ -174,6 +174,11 @@ pub fn build(mut builder: BatchBuilder, number: usize, len: usize, records: i32)
     }
     let bytes = builder.build().unwrap();
     Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None }
+}
+
+/// Whether a batch stands for offsets that a repair or a restore has skipped.
+pub fn is_gap(header: &BatchHeader) -> bool {
+    header.record_count == 0 || (header.is_control() && header.producer_id.0 < 0)
 }
 
 pub fn number_of(batch: &RecordBatch) -> usize {

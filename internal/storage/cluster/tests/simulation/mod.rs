@@ -1,7 +1,7 @@
 //! The storage over a simulated database and bucket, on a paused runtime.
 
 mod balance;
-mod broker;
+pub mod broker;
 mod calls;
 mod compaction;
 mod conditions;
