@@ -1,8 +1,8 @@
 //! Treats a snapshot as a restore, and tells the operator how old restored data is.
 
-use ottla_engine::{Broker, StartError, load_note, settings::Value, store_note};
+use ottla_engine::{Broker, LossyRestore, StartError, load_note, settings::Value, store_note};
 use ottla_health::consumers::WARNING_MS;
-use ottla_storage::{Clock, Storage, conditions::Case, gaps::restore_gap};
+use ottla_storage::{Clock, Storage, conditions::Case};
 use ottla_storage_bucket::OpenError;
 use ottla_storage_local::STATE_FILE;
 use ottla_storage_tools::{
@@ -40,12 +40,15 @@ pub(crate) fn adopt_snapshot(config: &mut Config, clock: &dyn Clock) -> Result<(
     Ok(())
 }
 
-/// How many offsets the logs must skip, if this is the first start after a restore that may have lost records.
-pub(crate) async fn gap(storage: &dyn Storage, clock: &dyn Clock) -> Result<Option<i64>, StartError> {
+/// `None` unless this is the first start after a restore that was no planned move.
+pub(crate) async fn lossy_restore(
+    storage: &dyn Storage,
+    clock: &dyn Clock,
+) -> Result<Option<LossyRestore>, StartError> {
     let now = clock.wall();
     let note = RestoreNote::in_settings(&storage.settings().load_settings().await?);
     let note = note.filter(|it| it.started.is_none() && it.stop_before_move(now).is_none());
-    Ok(note.map(|it| restore_gap(it.point, now)))
+    Ok(note.map(|it| LossyRestore { point: it.point }))
 }
 
 /// Raises the conditions of a recent restore, and adds them to the warnings of the start.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use ottla_engine::{
-    ADMIN_PASSWORD, Broker, StartError,
+    ADMIN_PASSWORD, Broker, LossyRestore, StartError,
     groups::{GroupSettings, Groups, Owner},
 };
 use ottla_http::{HttpServer, StopCause};
@@ -88,7 +88,7 @@ impl Running {
 
         // The parts that start before the broker raise their conditions here.
         let conditions = Conditions::new(clock.clone());
-        if cluster::is_configured(&config)? {
+        if cluster::is_configured(&config).unwrap_or(false) {
             cluster_certificate::add_hosts(&config, &*clock);
         }
         // A certificate may have expired while the broker was stopped.
@@ -127,12 +127,12 @@ impl Running {
         let open =
             Vec::from_iter(open.chain(mqtt.iter().filter(|it| !it.authenticates).map(|it| it.address)));
         let flags = http::bootstrap(&config, &kafka).flags("localhost");
-        let gap = match kept {
-            Kept::OnDisk { .. } => restored::gap(&*storage, &*clock).await?,
+        let restore = match kept {
+            Kept::OnDisk { .. } => restored::lossy_restore(&*storage, &*clock).await?,
             _ => None,
         };
         let broker =
-            start_engine(&mut config, &flags, authenticates, storage.clone(), clock, random, gap).await?;
+            start_engine(&mut config, &flags, authenticates, storage.clone(), clock, random, restore).await?;
         if let Kept::OnDisk { .. } = kept {
             restored::report(&mut config, &broker).await?;
         }
@@ -293,7 +293,7 @@ async fn start_engine(
     storage: Arc<dyn Storage>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
-    gap: Option<i64>,
+    restore: Option<LossyRestore>,
 ) -> Result<Arc<Broker>, Error> {
     let mark = secured_data::admit(config, storage.security(), authenticates).await?;
     if let Some(wanted) = config.image.as_ref().and_then(|image| image.cluster_id.as_ref()) {
@@ -304,7 +304,7 @@ async fn start_engine(
         }
     }
     let broker =
-        Arc::new(Broker::start_with_gap(storage, config.settings.clone(), clock, random, gap).await?);
+        Arc::new(Broker::start_after(storage, config.settings.clone(), clock, random, restore).await?);
     config.limit_memory(&broker);
     if secured_data::is_open(&config.settings, authenticates) {
         broker.security().note_open(mark);

@@ -141,7 +141,7 @@ fn no_count_includes_the_gap() {
     let web = Web::of(broker, dir());
     let topic = web.get("/api/v1/topics/t");
     assert_eq!((topic["records"].as_i64(), topic["lag"].as_i64()), (Some(3), Some(6)), "{topic}");
-    assert_eq!(run(&shell, &web.broker, "ottla consume t -g jobs --share -n 3"), "a\nb\nc\n");
+    assert_eq!(run(&shell, &web.broker, "ottla consume t --share jobs -n 3"), "a\nb\nc\n");
 }
 
 #[test]

@@ -35,7 +35,7 @@ use crate::{
     positions::ConsumerWatch,
     queues::Queues,
     records::{RecordReader, RecordWriter},
-    restore_gaps,
+    restore_gaps::{self, LossyRestore},
     reviews::Reviews,
     settings::{BrokerSettings, SettingError, TopicSettings},
     topics::fresh_id,
@@ -90,17 +90,17 @@ impl Broker {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Result<Self, StartError> {
-        Self::start_with_gap(storage, settings, clock, random, None).await
+        Self::start_after(storage, settings, clock, random, None).await
     }
 
-    /// The same, but each log first skips `gap` offsets. That is for a single broker whose data may lack its last records.
+    /// The same for a single broker. After a `restore`, its logs first skip the offsets that the lost records may have had.
     #[boxed]
-    pub async fn start_with_gap(
+    pub async fn start_after(
         storage: Arc<dyn Storage>,
         settings: BrokerSettings,
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
-        gap: Option<i64>,
+        restore: Option<LossyRestore>,
     ) -> Result<Self, StartError> {
         let (env, kept_settings) = open_env(storage, settings, clock, random).await?;
         let settings = env.settings();
@@ -114,7 +114,7 @@ impl Broker {
         let log = Arc::new(OffsetsLog::new(&env));
         catalog.open(open_topics(&*env.storage, &settings, &log).await?);
         // The markers of aborted transactions must follow the gaps.
-        open_gaps(&env, &catalog.topics(), gap).await?;
+        open_gaps(&env, &catalog.topics(), restore).await?;
         let transactions = Arc::new(Transactions::load(&env, catalog.clone()).await?);
         let registry = Registry::new(env.storage.clone(), env.time.clone(), settings.memory.schemas);
         registry.follow().await?;
@@ -443,9 +443,9 @@ async fn open_env(
     Ok((Arc::new(env), kept_settings))
 }
 
-async fn open_gaps(env: &Env, topics: &Topics, new_gap: Option<i64>) -> Result<(), StartError> {
-    if let Some(length) = new_gap {
-        restore_gaps::add(&*env.storage, topics, length).await?;
+async fn open_gaps(env: &Env, topics: &Topics, restore: Option<LossyRestore>) -> Result<(), StartError> {
+    if let Some(restore) = restore {
+        restore_gaps::add(env, topics, restore).await?;
     }
     restore_gaps::load(&*env.storage, topics).await?;
     if env.ownership.owns_all_shards() {

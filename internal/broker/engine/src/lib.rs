@@ -21,11 +21,11 @@
 //! | `security`, `refused`, `waiting` | users, ACLs and quotas; counts of refused records; the state of pending deliveries |
 //! | `catalog` | the current topics, and the rules for changing them |
 //! | `trims` | deletes records for a client, also from the view of an ordered topic |
+//! | `restore_gaps` | the offsets that the logs skip after a restore |
 //! | `deletions`, `losses` | log the deletions that somebody has asked for; report the unread records that go |
 //! | `env`, `memory_waits`, `failures` | the storage, the clock and the reports that every part uses |
 //! | `positions` | the rules by which a group starts in a partition without a valid commit |
 //! | `notebook`, `reviews`, `fetch_positions`, `followed_reads` | what the broker remembers about consumers, in the store and in memory |
-//! | `restore_gaps` | the offsets that the logs skip after a restore |
 //! | `reader_holds` | the records that retention must keep for groups |
 //! | `ownership` | which broker serves a log, a group or a transaction |
 //! | `topics`, `live_settings`, `route_sources`, `metrics`, `watch` and the rest | basic types |
@@ -125,6 +125,7 @@ pub use ownership::{LogDir, Ownership};
 pub use partitioner::partition_for;
 pub use records::{Reach, WriteError};
 pub use refused::{Refused, RefusedFor, RefusedRecords, without_record};
+pub use restore_gaps::LossyRestore;
 use settings::names;
 pub use topics::{DeletionProtected, PARTITIONS_MAX, Topic, Topics, TrimError, topic_bytes};
 pub use trims::{Trim, TrimFailure};

@@ -3,25 +3,48 @@
 //! Invariant: no record gets an offset of a listed gap, because readers skip it. So the list is stored first, and each start
 //! completes the gaps that a crash has cut off.
 
+use std::collections::HashMap;
+
 use futures_util::future::try_join_all;
-use ottla_records::{BatchHeader, LeaderEpoch, Offset};
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Produced, Stamp, StateStoreError, Storage,
-    gaps::{StoredGaps, gap_batches, gaps_of, set_gaps},
+    gaps::{StoredGaps, gap_batches, gaps_of, restore_gap, set_gaps},
 };
 
-use crate::Topics;
+use crate::{Env, Topics, losses::offsets_of};
 
-/// Lists a gap of this length at the end of each log.
-pub(crate) async fn add(storage: &dyn Storage, topics: &Topics, length: i64) -> Result<(), StateStoreError> {
-    let earlier = StoredGaps::load(storage.settings()).await?;
+/// The group in which `ottla mirror` commits the end of each copy.
+const MIRROR_GROUP: &str = "ottla-mirror";
+/// A mirror counts as running for this long after a commit.
+const MIRROR_PAUSE_MS_MAX: i64 = 300_000;
+
+/// A restore that may have lost records.
+#[derive(Clone, Copy, Debug)]
+pub struct LossyRestore {
+    /// The time of the data, if it is known.
+    pub point: Option<TimestampMs>,
+}
+
+/// Lists a gap at the end of each log, unless a mirror writes the log. The mirror copies the lost records to their old offsets again.
+pub(crate) async fn add(env: &Env, topics: &Topics, restore: LossyRestore) -> Result<(), StateStoreError> {
+    let now = env.clock.wall();
+    let running_since = restore.point.unwrap_or(now).0.saturating_sub(MIRROR_PAUSE_MS_MAX);
+    let commits = offsets_of(env, MIRROR_GROUP).await?;
+    let commits = HashMap::<_, _>::from_iter(commits.iter().map(|it| (it.key, it)));
+    let earlier = StoredGaps::load(env.storage.settings()).await?;
     let mut gaps = StoredGaps::default();
     for topic in topics.all() {
         for (partition, bounds) in topic.partitions.iter().map(|log| log.bounds()).enumerate() {
+            // The group can outlast the move.
+            let is_mirrored = commits
+                .get(&topic.offset_key(partition as i32))
+                .is_some_and(|it| it.offset >= bounds.high_watermark || it.committed_at.0 >= running_since);
+            let length = if is_mirrored { 0 } else { restore_gap(restore.point, now) };
             gaps.add(&earlier, topic.id, partition, bounds.log_start..bounds.high_watermark, length);
         }
     }
-    gaps.store(storage.settings(), 0).await.map(drop)
+    gaps.store(env.storage.settings(), 0).await.map(drop)
 }
 
 /// Tells each log its listed gaps.

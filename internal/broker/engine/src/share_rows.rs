@@ -304,7 +304,7 @@ mod tests {
         let row = row(&encode(&window, origin, &clock));
         assert_eq!(decode(&row, &earlier), Some(window));
         assert_eq!(counts_of(&row, Offset(500), &Gaps::NONE), Some(Counts { deleted: 307, ..counts }));
-        let gaps = Gaps::from_iter([480..490, 495..600]);
-        assert_eq!(counts_of(&row, Offset(500), &gaps), Some(Counts { deleted: 292, ..counts }));
+        let gaps = Gaps::from_iter([11..12, 600..700]);
+        assert_eq!(counts_of(&row, Offset(500), &gaps), Some(Counts { deleted: 306, ..counts }));
     }
 }

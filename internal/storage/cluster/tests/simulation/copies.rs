@@ -3,7 +3,10 @@
 use futures_util::future::join_all;
 use ottla_conformance::schema;
 use ottla_records::{Offset, Outcome, ProducerInstance};
-use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, SchemaRow, Storage, TopicRow, TransactionStore};
+use ottla_storage::{
+    SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, SchemaRow, Storage, TopicRow, TransactionStore,
+    gaps::SKIPPED_OFFSETS,
+};
 use ottla_storage_cluster::{JoinError, Options};
 use ottla_storage_sim::{SimCluster, SimHost};
 use ottla_testing_internal::within;
@@ -132,7 +135,9 @@ async fn a_restore_aborts_open_transactions_and_fences_their_producers() {
     );
     assert!(within(seconds(5), async || first.shards() == SHARDS / 2 && second.shards() == SHARDS / 2).await);
     let leader = if first.epoch(log).is_some() { &first } else { &second };
-    assert!(within(seconds(5), async || leader.logs[&log].bounds().last_stable == Offset(2)).await);
+    // The marker of the abort follows the gap.
+    let end = Offset(2 + SKIPPED_OFFSETS);
+    assert!(within(seconds(5), async || leader.logs[&log].bounds().last_stable == end).await);
     assert!(leader.write(log, transactional(1)).await.is_err());
     let row = cluster.stores().load_transactions("", 1).await.unwrap().remove(0);
     assert!(

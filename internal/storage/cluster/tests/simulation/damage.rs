@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerInstance};
+use ottla_records::{LogId, Offset, Outcome, ProducerInstance};
 use ottla_storage::{
     AbortedSearch, AppendError, ReadError, ReadRequest, SHARDS, SeededRandom, Shard, Storage, TopicRow,
     TopicStore,
@@ -20,7 +20,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     broker::{
-        Broker, Step, batch, build, builder, cluster, coordinate, millis, number_of, options, seconds, tiny,
+        Broker, Step, batch, build, builder, cluster, coordinate, is_gap, millis, number_of, options,
+        seconds, tiny,
     },
     upkeep::{assert_becomes_empty, fill},
 };
@@ -61,7 +62,6 @@ pub async fn batches(broker: &Broker, log: LogId) -> Vec<(i64, Option<usize>)> {
     while next < broker.logs[&log].bounds().high_watermark {
         let read = broker.read(log, ReadRequest::new(next, 1 << 20)).await.unwrap();
         next = read.last().unwrap().header().next_offset();
-        let is_gap = |it: &BatchHeader| it.record_count == 0 || (it.is_control() && it.producer_id.0 < 0);
         for batch in read.iter().filter(|it| !is_gap(it.header())) {
             found.push((
                 batch.header().base_offset.0,
