@@ -1,6 +1,6 @@
 //! Producers that have started at a single broker continue their transactions in the cluster.
 
-use std::{net::Ipv4Addr, ops::Range};
+use std::{net::Ipv4Addr, ops::Range, time::Duration};
 
 use ottla_client::{
     Kafka, Record,
@@ -34,7 +34,10 @@ fn running_producers_end_their_transactions_and_begin_new_ones() {
     let created = block_on(kafka.admin().create_topics([plain, ordered])).unwrap();
     created.into_iter().for_each(|(_, result)| result.unwrap());
     let [mut committing, mut aborting, mut young, mut idle] = ["committing", "aborting", "young", "idle"]
-        .map(|id| block_on(kafka.producer().transactional_id(id).build_transactional()).unwrap());
+        .map(|id| {
+            let builder = kafka.producer().transactional_id(id).transaction_timeout(Duration::from_secs(900));
+            block_on(builder.build_transactional()).unwrap()
+        });
 
     let committed = block_on(committing.begin()).unwrap();
     send(&committed, "plain", 0..2, "committed");
