@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use ottla_testing_internal::{Authority, Signal, eventually};
+use ottla_testing_internal::{Authority, Signal, eventually, servers::PostgresServer};
 
 use super::site::Site;
 use crate::serve::process::{Ottla, binary, command, dir};
@@ -69,7 +69,10 @@ fn the_server_of_init_moves_with_the_printed_configuration() {
     let findings =
         ["no disk limit", "tiering of 1 topic (orders)", "serves MQTT", "for its own host", "bucket.url ("];
     expect_all(&report, &findings);
-    assert!(!report.contains("hidden") && !report.contains("admin.password"), "{report}");
+    assert!(
+        !["hidden", "admin.password", PostgresServer::PASSWORD].iter().any(|it| report.contains(it)),
+        "{report}"
+    );
     assert_eq!(site.sql("SELECT count(*) FROM fact WHERE name IN ('import', 'bucket_token')"), "0");
     expect_all(&site.run(&import, 4), &["the move is not finished"]);
     broker.stop(Signal::TERM);
@@ -92,7 +95,7 @@ fn the_server_of_init_moves_with_the_printed_configuration() {
             .get_envs()
             .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))),
     );
-    let _first = Ottla::spawn(dir.path(), first.envs(variables));
+    let _first = Ottla::spawn(dir.path(), first.envs(variables).env("PGPASSWORD", PostgresServer::PASSWORD));
     // The old file works too. The broker would refuse to start without a new certificate.
     let further = ["--config=ottla.toml", NO_HTTP, "--node-id=8", "--advertise=SASL_SSL://127.0.0.2:1"];
     let _further = Ottla::spawn(dir.path(), site.aim(&mut command(dir.path(), &further)));
