@@ -82,8 +82,9 @@ class Life:
     def move(self) -> bool:
         self.accounts = [Account(it, self.died_at, self.replaced_at, set(it.values["failed"])) for it in self.clients]
         began = time.monotonic()
-        printed = self.second.run_import("first-import", 4)
-        say(f"the import beside the broker took {time.monotonic() - began:.1f} s")
+        printed = self.second.run_import("dry-run", 0, "--dry-run")
+        self.second.run_import("first-import", 4)
+        say(f"the dry run and the import beside the broker took {time.monotonic() - began:.1f} s")
         stopping_at = time.monotonic()
         self.second.process.stop_in_order()
         stopped_at = time.monotonic()

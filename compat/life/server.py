@@ -39,8 +39,8 @@ class Server:
         self.process.kill()
         shutil.rmtree(self.data)
 
-    def run_import(self, log_name: str, code: int) -> str:
-        command = [os.environ["OTTLA"], "cluster", "import", str(self.data), "--config", str(self.config), *CLUSTER]
+    def run_import(self, log_name: str, code: int, *flags: str) -> str:
+        command = [os.environ["OTTLA"], "cluster", "import", str(self.data), "--config", str(self.config), *CLUSTER, *flags]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         (LOGS / f"{log_name}.log").write_text(done.stdout)
         assert done.returncode == code, f"the import ended with {done.returncode}: {done.stdout[-2000:]}"
@@ -52,7 +52,7 @@ class Server:
 
 
 def start_cluster(import_output: str) -> list[Process]:
-    """Starts three brokers with the configuration that the import has printed. The first has the addresses of the single one."""
+    """Starts three brokers with the configuration that a dry run has printed. The first has the addresses of the single one."""
     config = WORK / "cluster.toml"
     config.write_text(import_output.partition("# --- ottla.toml for the cluster ---")[2].partition("# --- end of ottla.toml ---")[0])
     command = [os.environ["OTTLA"], "serve", "--config", str(config)]

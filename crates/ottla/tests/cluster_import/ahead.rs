@@ -3,6 +3,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use ottla_client::{
@@ -135,6 +136,30 @@ fn any_runs_and_changes_end_like_a_plain_import() {
     }
 }
 
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn the_backup_refuses_an_older_copy_of_the_directory_but_not_the_newest() {
+    let mut single = Single::start(&["orders"]);
+    let site = Site::new();
+    single.append("orders", 2, 100);
+    single.stop();
+    let older = single.copy_data("older");
+    single.serve(&[]);
+    single.append("orders", 2, 100);
+    single.stop();
+    let newest = single.copy_data("newest");
+
+    let output = site.run(&["cluster", "import", older.to_str().unwrap()], 4);
+    assert!(output.contains("may be an older copy"), "{output}");
+    site.await_no_connections();
+    let output = site.run(&["cluster", "import", newest.to_str().unwrap()], 0);
+    assert!(!output.contains("the backup cannot confirm"), "{output}");
+
+    fs::remove_dir_all(single.dir.path().join("backup")).unwrap();
+    let output = single.import(&Site::new(), 0);
+    assert!(output.contains("the backup cannot confirm"), "{output}");
+}
+
 /// A single broker with a continuous backup in a folder.
 struct Single {
     dir: TempDir,
@@ -192,6 +217,12 @@ impl Single {
 
     fn data(&self) -> PathBuf {
         self.dir.path().join("ottla-data")
+    }
+
+    fn copy_data(&self, name: &str) -> PathBuf {
+        let copy = self.dir.path().join(name);
+        assert!(Command::new("cp").arg("-a").arg(self.data()).arg(&copy).status().unwrap().success());
+        copy
     }
 
     fn kafka(&self) -> &Kafka {

@@ -78,12 +78,13 @@ fn the_server_of_init_moves_with_the_printed_configuration() {
     broker.stop(Signal::TERM);
     let output = site.run(&import, 0);
     expect_all(&output, &["The old disk", "The old backup"]);
+    assert!(!output.contains(BEGIN), "{output}");
     assert_eq!(site.sql("SELECT count(*) FROM setting WHERE owner LIKE '%mqtt.home%'"), "1");
     expect_all(&site.run(&dry_run, 4), &["this cluster is not empty"]);
     assert_eq!(command(dir.path(), &["--config=ottla.toml", NO_HTTP]).status().unwrap().code(), Some(4));
     expect_all(&fs::read_to_string(path("log")).unwrap(), &["moved-to-cluster"]);
 
-    let printed = &output[output.find(BEGIN).unwrap()..output.find(END).unwrap()];
+    let printed = &report[report.find(BEGIN).unwrap()..report.find(END).unwrap()];
     expect_all(
         printed,
         &["\"node.id\" = 7\n", "advertise = \"SASL_SSL://localhost:1\"", "\"retention.ms\" = 5000"],

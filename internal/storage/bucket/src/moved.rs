@@ -31,9 +31,10 @@ pub fn mark_backup(bucket: &Bucket) -> Result<(), BucketError> {
     bucket.write(MOVED_MARK, TEXT.into())
 }
 
-/// Refuses a data directory with the mark.
+/// Refuses a data directory with the mark, and a new one directly inside it.
 pub fn refuse_directory(dir: &Path) -> Result<(), OpenError> {
-    let mark = dir.join(MOVED_MARK);
+    let existing = dir.parent().filter(|_| !dir.exists()).unwrap_or(dir);
+    let mark = existing.join(MOVED_MARK);
     if mark.exists() { Err(OpenError::Moved(mark.display().to_string())) } else { Ok(()) }
 }
 

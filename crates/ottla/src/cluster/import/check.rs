@@ -1,4 +1,4 @@
-//! Finds the problems of a move before it begins, and prints the cluster's configuration.
+//! Finds the problems of a move before it begins, and prints the cluster's configuration in a dry run.
 //!
 //! The report goes to standard error. So the output of a dry run is a configuration file.
 
@@ -33,6 +33,7 @@ pub(super) fn run(
     conversion: &Conversion,
     old: &OldBroker<'_>,
     target: &Target,
+    is_dry_run: bool,
 ) -> Result<Verdict, ServeError> {
     let overlap = check_stores::overlap(&conversion.single, &conversion.cluster);
     let has_overlap = overlap.is_some();
@@ -57,10 +58,11 @@ pub(super) fn run(
     eprint!("{}", report.render(Format::Table));
     Ok(if has_overlap {
         Verdict::Overlaps
-    } else if report.status() == Status::Problem {
+    } else if report.status() == Status::Problem || (is_dry_run && file.is_err()) {
         Verdict::HasProblems
     } else {
-        if let Ok(Some(text)) = file {
+        // The file has secrets, and only the output of a dry run is meant to be saved.
+        if is_dry_run && let Ok(Some(text)) = file {
             say(&format!("# --- ottla.toml for the cluster ---\n{text}# --- end of ottla.toml ---"));
         }
         Verdict::Passed

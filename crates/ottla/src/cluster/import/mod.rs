@@ -46,7 +46,7 @@ pub(super) fn run(flags: &Flags, dir: &Path, is_dry_run: bool) -> Result<ExitCod
     expect_cluster(&conversion.cluster)?;
     let target = Target::new(&conversion.cluster)?;
     let old = OldBroker::find(dir, &conversion.single);
-    let done = match check::run(&conversion, &old, &target)? {
+    let done = match check::run(&conversion, &old, &target, is_dry_run)? {
         Verdict::Passed if is_dry_run => Ok(()),
         Verdict::Passed if old.is_running => begin(target, &old),
         Verdict::Passed | Verdict::HasProblems if !is_dry_run && !old.is_running => finish(target, &old),
@@ -72,6 +72,7 @@ fn begin(target: Target, old: &OldBroker<'_>) -> Result {
 }
 
 fn finish(target: Target, old: &OldBroker<'_>) -> Result {
+    old.expect_newest()?;
     old.expect_no_successor()?;
     copier::copy_stopped(target, old.dir, old.backup()?)?;
     old.retire()

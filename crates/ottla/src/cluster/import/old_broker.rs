@@ -20,7 +20,7 @@ pub(super) struct OldBroker<'a> {
     pub(super) config: &'a Config,
     pub(super) is_running: bool,
     pub(super) rows: Result<Rows>,
-    /// `None` if there is no backup, or if this run does not need it.
+    /// `None` if there is no backup, or if this run can do without it.
     pub(super) backup: Result<Option<Bucket>>,
 }
 
@@ -55,6 +55,29 @@ impl<'a> OldBroker<'a> {
 
     pub(super) fn backup(&self) -> Result<Option<&Bucket>> {
         Ok(self.backup.as_ref().map_err(ToString::to_string)?.as_ref())
+    }
+
+    /// Fails if the backup shows that the directory is not the broker's last state. A backup that cannot tell is no obstacle.
+    pub(super) fn expect_newest(&self) -> Result {
+        use claims::ClaimError::{Behind, Cloned, InUse, Replaced};
+        let dir = self.dir.display();
+        let why = match ottla_server::bucket::connect(self.config) {
+            Ok(None) => return Ok(()),
+            Ok(Some(backup)) => match claims::check_newest(&RealDisk::new(false), self.dir, &backup) {
+                Ok(()) => return Ok(()),
+                Err(error @ (Behind { .. } | Cloned { .. } | InUse { .. } | Replaced { .. })) => {
+                    return Err(format!(
+                        "{dir} may be an older copy, so nothing was copied. Name the directory that the broker has used last. \
+                         The comparison with the backup says: {error}"
+                    )
+                    .into());
+                }
+                Err(error) => error.to_string(),
+            },
+            Err(error) => error.to_string(),
+        };
+        eprintln!("warning: the backup cannot confirm that {dir} has the broker's last state: {why}");
+        Ok(())
     }
 
     /// Fails if another machine has taken the backup over. It would have records that the directory lacks.

@@ -83,6 +83,11 @@ pub fn check(disk: &dyn Disk, dir: &Path, bucket: &Bucket) -> Result<(), ClaimEr
     }
 }
 
+/// Checks that the bucket has nothing later than the directory, which may be a copy. This writes nothing, and reports an outage.
+pub fn check_newest(disk: &dyn Disk, dir: &Path, bucket: &Bucket) -> Result<(), ClaimError> {
+    compare_history(Note::read(disk, dir)?, disk, dir, &bucket.with_time_limit(START_PATIENCE)).map(drop)
+}
+
 /// Announces a start, unless the directory's last broker has stopped. Returns whether the caller must wait before it takes its claim.
 ///
 /// A clone of a running broker's disk looks like the disk after a crash. But then that broker sees the announcement, and takes
@@ -302,10 +307,20 @@ impl Newest {
 
 /// Checks that the directory may continue the bucket's copy. Returns its note, with the pending claim if that has arrived, and
 /// the highest number in use. That is the number of its claim, or of its announcement.
-fn compare(mut note: Note, disk: &dyn Disk, dir: &Path, bucket: &Bucket) -> Result<(Note, u64), ClaimError> {
+fn compare(note: Note, disk: &dyn Disk, dir: &Path, bucket: &Bucket) -> Result<(Note, u64), ClaimError> {
     if note.is_copy(dir) {
         return Err(ClaimError::Copied { url: note.url });
     }
+    compare_history(note, disk, dir, bucket)
+}
+
+/// Like [`compare`], but accepts a copy of the directory.
+fn compare_history(
+    mut note: Note,
+    disk: &dyn Disk,
+    dir: &Path,
+    bucket: &Bucket,
+) -> Result<(Note, u64), ClaimError> {
     check_kind(bucket)?;
     let mut is_missing = note.has_claim() && !has_own(&note, bucket)?;
     let (newest, url) = (Newest::find(bucket)?, bucket.url().to_owned());
