@@ -526,7 +526,7 @@ pub enum ClusterCommand {
     },
     /// Move a single broker into an empty cluster. Run it beside the broker, and again when that has stopped.
     ///
-    /// Each run checks the move. With the broker's --config, it also prints the cluster's configuration. Beside a running broker,
+    /// Each run checks the move. With the broker's --config, a dry run prints the cluster's configuration. Beside a running broker,
     /// it then copies from the continuous backup, and exits with 4. The last run copies the rest.
     Import {
         /// The data directory
