@@ -78,6 +78,11 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
             FAILOVER,
             "a failover needs conditional writes, or two machines could both take over: remove bucket.unfenced",
         )
+    } else if bucket.fails_over && (bucket.restores || bucket.restore_at.is_some()) {
+        (
+            FAILOVER,
+            "--failover restores by itself, so leave out --restore and --at. To go back in time, start once without --failover",
+        )
     } else if bucket.restores && bucket.url.is_none() {
         (RESTORE, "a restore needs the bucket: add --bucket URL")
     } else if bucket.restore_at.is_some() && !bucket.restores {

@@ -299,6 +299,23 @@ fn a_bucket_without_a_restore_point_is_not_empty() {
 }
 
 #[test]
+fn a_waiting_machine_makes_no_first_boot_in_an_emptied_bucket() {
+    simulate(1, |seed| {
+        let machine = with_failover(seed);
+        drop(serving(&machine));
+        let other = machine.other();
+        let waiting = thread::spawn(move || other.die_during_start(100));
+        pass_seconds(5);
+        for key in machine.sim.keys() {
+            machine.sim.replace_object(&key, None);
+        }
+        pass_seconds(100);
+        waiting.join().unwrap();
+        assert_eq!(count(&machine, "claims/"), 0);
+    });
+}
+
+#[test]
 fn a_first_boot_that_dies_before_its_restore_point_needs_nobody() {
     simulate(1, |seed| {
         for (stalled, is_same_directory) in

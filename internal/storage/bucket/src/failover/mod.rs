@@ -43,6 +43,8 @@ use crate::{
 };
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// If a write takes longer before a takeover, the bucket may have silenced the owner.
+const WRITE_LIMIT: Duration = Duration::from_secs(2);
 /// How often a start looks whether its lease has begun.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A start repeats the reason for its wait after this time.
@@ -57,13 +59,22 @@ pub(crate) struct Failover<'a> {
     bucket: &'a Bucket,
     /// The monotonic time at which the leases of all other brokers have ended. It is known after the first claim.
     others_end: Cell<Option<Duration>>,
+    /// The highest claim that this start has seen while it waited, or 0.
+    highest_claim: Cell<u64>,
     /// The last reason for a wait, and when it was logged.
     said: RefCell<(String, Duration)>,
 }
 
 impl<'a> Failover<'a> {
     pub(crate) fn new(environment: &'a Environment, dir: &'a Path, bucket: &'a Bucket) -> Self {
-        Self { environment, dir, bucket, others_end: Cell::default(), said: RefCell::default() }
+        Self {
+            environment,
+            dir,
+            bucket,
+            others_end: Cell::default(),
+            highest_claim: Cell::default(),
+            said: RefCell::default(),
+        }
     }
 
     /// Fills an empty directory, and claims the bucket. The heartbeats then cover the recovery, however long that takes.
@@ -150,8 +161,13 @@ impl<'a> Failover<'a> {
         let Self { environment, dir, bucket, .. } = *self;
         claims::check_kind(bucket)?;
         moved::refuse_backup(bucket)?;
-        let (signs, sighting) = owner::wait_until_gone(bucket, self.clock(), &|why| self.say(why))?;
+        let (signs, sighting) =
+            owner::wait_until_gone(bucket, self.clock(), &self.highest_claim, &|why| self.say(why))?;
         let take_claim = || {
+            if signs.may_have_owner() {
+                // After a failure, the wait counts from zero again.
+                claims::reserve(&bucket.with_time_limit(WRITE_LIMIT))?;
+            }
             if Signs::read(bucket)? != signs {
                 return Err(ClaimError::InUse { url: bucket.url().into() });
             }
@@ -159,6 +175,10 @@ impl<'a> Failover<'a> {
         };
         // An unfinished restore proves that the bucket had a backup.
         if !restore::is_unfinished(dir) && first_boot::is_unused(bucket)? {
+            // After a claim, only the mark shows that nobody has served. Without it, the bucket has just been emptied.
+            if signs.claim > 0 && !first_boot::has_mark(bucket)? {
+                return Err(ClaimError::InUse { url: bucket.url().into() }.into());
+            }
             let _lock = lock(dir)?;
             first_boot::refuse_unmarked_folder(bucket)?;
             first_boot::set_mark(bucket)?;

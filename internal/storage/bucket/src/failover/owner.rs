@@ -1,6 +1,6 @@
 //! Watches the owner of a bucket from another machine. It never compares the clocks of the two.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use ottla_storage::Clock;
 
@@ -48,9 +48,11 @@ pub(super) struct Sighting {
 /// Waits until the bucket has no living owner. `say` learns why it waits.
 ///
 /// An outage ends the wait with an error. The next one counts from zero, because the outage may have silenced the owner too.
+/// `highest_claim` outlasts such errors. Claims only grow, so a bucket that shows a lower one has lost objects.
 pub(super) fn wait_until_gone(
     bucket: &Bucket,
     clock: &dyn Clock,
+    highest_claim: &Cell<u64>,
     say: &dyn Fn(&str),
 ) -> Result<(Signs, Sighting), BucketError> {
     let mut signs = Signs::read(bucket)?;
@@ -58,7 +60,12 @@ pub(super) fn wait_until_gone(
     let mut silence = Duration::ZERO;
     let mut announcement_pause = SILENCE;
     loop {
+        highest_claim.set(highest_claim.get().max(signs.claim));
         let (is_gone, why) = match signs.owner {
+            _ if signs.claim < highest_claim.get() => (
+                false,
+                "its claim has vanished, but it may still run. Bring the deleted objects back, or mount the folder again",
+            ),
             Owner::Gone => (true, ""),
             Owner::WithLease => (silence >= SILENCE, "this one takes over when its heartbeats end"),
             Owner::WithoutLease(..) => {
@@ -90,6 +97,11 @@ pub(super) fn wait_until_gone(
 }
 
 impl Signs {
+    /// Whether only its silence says that the owner has ended.
+    pub(super) fn may_have_owner(self) -> bool {
+        self.owner != Owner::Gone
+    }
+
     pub(super) fn read(bucket: &Bucket) -> Result<Self, BucketError> {
         let bucket = &bucket.with_time_limit(LOOK_LIMIT);
         let claim = claims::newest_claim(bucket)?;
