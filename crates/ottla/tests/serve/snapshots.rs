@@ -130,6 +130,18 @@ fn a_producer_that_is_ahead_of_a_disk_snapshot_cannot_commit() {
 }
 
 #[test]
+fn after_a_restart_a_producer_continues_its_sequence_in_a_new_topic() {
+    let dir = dir();
+    let (broker, _, producer) = bank(dir.path());
+    broker.stop(Signal::TERM);
+    let (_broker, mut client) = start(dir.path(), "ottla-data");
+    create(&mut client, "refunds");
+    add(&mut client, "refunds", producer);
+    assert_eq!(send_in(ADDED, &mut client, "refunds", producer, 5), ErrorCode::NONE);
+    assert_eq!(commit(&mut client, producer), ErrorCode::NONE);
+}
+
+#[test]
 fn a_consumer_that_is_ahead_of_a_disk_snapshot_makes_the_groups_join_again() {
     let dir = dir();
     let dir = dir.path();

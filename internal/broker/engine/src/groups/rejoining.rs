@@ -8,6 +8,7 @@ use ottla_coordinator::{
     classic::{Answer, Leaving},
 };
 use ottla_lean::boxed;
+use ottla_records::LogId;
 
 use super::{classic_group::remove_members, error::GroupError, group::Group, handle::Groups, step::Step};
 
@@ -18,10 +19,11 @@ impl Groups {
     /// Call it before a consumer learns that its position is beyond the end of a log. It acts at most once after each restart of
     /// a single broker, and leaves share groups alone.
     #[boxed]
-    pub async fn note_fetch_beyond_end(&self) {
+    pub async fn note_fetch_beyond_end(&self, log: LogId) {
         let env = &self.parts().env;
         let has_restarted = env.ownership.owns_all_shards() && env.ownership.leader_epoch().0 > 0;
-        if !has_restarted || env.time.millis_since(env.started_at) > AFTER_START_MS {
+        if !has_restarted || !env.had_at_start(log) || env.time.millis_since(env.started_at) > AFTER_START_MS
+        {
             return;
         }
         if let Err(error) = self.table().rejoined.get_or_try_init(|| self.remove_all_members()).await {

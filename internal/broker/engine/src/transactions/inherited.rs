@@ -58,7 +58,9 @@ impl TransactionLock {
             self.check_inherited_partition(partition).await?;
             let is_open = self.is_inherited_and_open();
             let Some(inherited) = self.slot.inherited.as_mut().filter(|_| is_open) else { break };
-            let must_be_known = joins || inherited.was_open || header.producer_id >= unexpired;
+            // A producer also continues its sequence in a topic that was created again.
+            let must_be_known = env.had_at_start(log.id())
+                && (joins || inherited.was_open || header.producer_id >= unexpired);
             if inherited.checked.insert(partition)
                 && header.base_sequence != Sequence(0)
                 && !continues(&env.storage.producers(&log).await, &header, must_be_known)

@@ -37,6 +37,8 @@ impl Opened {
 #[derive(Default)]
 pub(crate) struct OpenLogs {
     handles: HashMap<LogId, Arc<Opened>>,
+    /// The lowest id of a log that was deleted since the start.
+    lowest_deleted: Option<u64>,
     /// The channel of each appender, with its next delivery.
     outbox: Vec<(mpsc::UnboundedSender<Delivery>, Delivery)>,
 }
@@ -46,9 +48,15 @@ impl OpenLogs {
         self.handles.get(&log)
     }
 
+    /// Whether the log may belong to a topic that was created again since the start. Later logs get higher ids.
+    pub(super) fn may_replace_deleted(&self, log: LogId) -> bool {
+        self.lowest_deleted.is_some_and(|deleted| deleted < log.0)
+    }
+
     /// Marks a log as deleted. Without the mark, the next append would begin it again at offset 0.
     pub(super) fn close(&mut self, log: LogId, handle: Option<&Opened>) {
         self.wake(log);
+        self.lowest_deleted = Some(self.lowest_deleted.map_or(log.0, |lowest| lowest.min(log.0)));
         let own = self.handles.remove(&log);
         own.as_deref().into_iter().chain(handle).for_each(|it| it.is_deleted.store(true, Ordering::SeqCst));
     }

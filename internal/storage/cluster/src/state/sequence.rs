@@ -155,7 +155,10 @@ impl Owners {
         {
             return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
         }
-        self.logs.check_first_batch(log, &header, capacity.started_at, capacity.now)?;
+        // A producer continues its sequence in a topic that was created again.
+        if !self.open.may_replace_deleted(log) {
+            self.logs.check_first_batch(log, &header, capacity.started_at, capacity.now)?;
+        }
         match () {
             // Markers go on, because an open transaction hides acknowledged records.
             () if header.is_control() => {}

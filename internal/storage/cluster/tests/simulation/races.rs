@@ -156,6 +156,19 @@ async fn after_a_start_a_transaction_cannot_continue_in_a_log_that_lacks_its_fir
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_start_a_transaction_continues_in_a_log_that_may_replace_a_deleted_one() {
+    let (cluster, topic) = cluster(2).await;
+    let producer =
+        ProducerInstance::new(lowest_producer_id(TimestampMs(cluster.host().wall().0 - 1000)).0, 0);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let older = topic.logs[0].min(topic.logs[1]);
+    let newer = topic.logs[0].max(topic.logs[1]);
+    broker.storage.delete_log(&broker.logs[&older]).await.unwrap();
+    coordinate(&cluster, &topic, producer, Step::Add(newer)).await;
+    broker.write(newer, build(builder(producer, 5).transactional(), 0, 10, 1)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_batch_is_not_refused_by_an_answer_from_before_its_arrival() {
     let (cluster, topic) = cluster(2).await;
     let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);

@@ -48,8 +48,12 @@ pub(super) async fn report(
             .iter()
             .for_each(|log| watch.note_out_of_range(consumer, &**log, slot.offset, is_shared, now));
     }
-    if slots.iter().any(is_beyond_end) {
-        context.groups.note_fetch_beyond_end().await;
+    for slot in slots {
+        if is_beyond_end(slot)
+            && let Ok(log) = &slot.log
+        {
+            context.groups.note_fetch_beyond_end(log.id()).await;
+        }
     }
     let has_idle = session.positions_noted_at.get().is_none_or(|at| now >= at + IDLE_INTERVAL);
     if has_idle {
