@@ -24,7 +24,9 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
-use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, SettingsOwner, Shard, TopicStore};
+use ottla_storage::{
+    AclRow, SecurityChange, SecurityStore, SettingStore, SettingsOwner, Shard, TopicStore, is_note,
+};
 use ottla_storage_cluster::Options;
 use ottla_testing_internal::{
     Setup,
@@ -327,7 +329,7 @@ fn two_brokers_change_the_settings_of_brokers_of_a_group_and_of_metrics_at_once(
             )
             .unwrap();
             let mut stored = site.cluster.stores().load_settings().await.unwrap();
-            stored.retain(|owner, _| !matches!(owner, SettingsOwner::Configuration(_)));
+            stored.retain(|owner, _| !matches!(owner, SettingsOwner::Configuration(_)) && !is_note(owner));
             assert_eq!(Vec::from_iter(stored.values().map(|it| it.len())), [2, 2, 2], "{stored:?}");
         });
     });

@@ -294,6 +294,10 @@ impl Clock for ShiftedClock {
     fn monotonic(&self) -> Duration {
         self.system.monotonic() + self.shift.monotonic()
     }
+
+    fn is_synchronized(&self) -> bool {
+        self.shift.is_synchronized()
+    }
 }
 
 /// A batch of one record.

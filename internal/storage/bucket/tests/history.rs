@@ -127,7 +127,8 @@ fn a_restore_of_an_earlier_moment_can_be_undone_within_the_history() {
         drop(store);
         let second = first.other();
         let store = second.take_over(Target::Cut(one));
-        // The run after a restore doubts the time since its moment.
+        // The time since the restored moment counts only with a confirmed clock.
+        second.clock.shift.set_synchronized(true);
         pass_hours(&second, 2);
         store.close();
         let store = second.open();

@@ -14,9 +14,9 @@ use ottla_records::{
     BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, RecordBatch, TimestampMs,
 };
 use ottla_storage::{
-    AccessMark, Disk, GroupKind, OffsetKey, OffsetRow, PendingRecord, ProducerEntry, Producers, Route, RouteSummary,
-    SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings, TopicRow,
-    TopicState, TransactionRow,
+    AccessMark, Disk, GroupKind, OffsetKey, OffsetRow, PendingRecord, ProducerEntry, Producers, Route,
+    RouteSummary, SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings,
+    TopicRow, TopicState, TransactionRow,
     compaction::RecordFilter,
     erasure::{may_have_deleted, without_deleted},
 };
