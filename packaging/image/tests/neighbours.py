@@ -143,7 +143,7 @@ def test_our_cluster_opens_metrics_and_schemas_only_on_request(host: Host) -> No
     run("env", "METRICS_SECURITY=none", "REGISTRY_SECURITY=none", *compose.command, "up", "--wait")
     for name in "ottla-1", "ottla-2", "ottla-3":
         check_http(app, f"{name}:9080/metrics", 200, "ottla_")
-        check_http(app, f"{name}:8081/subjects/orders-value/versions", 200, '"id":1', body=SCHEMA)
+        check_http(app, f"{name}:8081/subjects/orders-value/versions", 200, '"version":1', body=SCHEMA)
         check_http(app, f"{name}:9080/api/v1/topics", 403)
 
 
