@@ -4,7 +4,7 @@ use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LogId, Offset, Outcome, ProducerId, RecordBatch};
 use ottla_storage::LogBounds;
 
-use crate::simulation::broker::number_of;
+use crate::simulation::broker::{is_gap, number_of};
 
 /// A broken rule.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -147,6 +147,12 @@ impl History {
     ) {
         for batch in batches {
             let (offset, producer) = (batch.header().base_offset, batch.header().producer_id);
+            // Brokers skip offsets only if the database has lost commits.
+            if is_gap(batch.header()) {
+                self.report(Anomaly::Gap, format!("log {log} skips offsets at {offset}"));
+                next = batch.header().next_offset();
+                continue;
+            }
             let entry = match Outcome::of(batch.header(), batch.bytes()) {
                 Some(outcome) => Entry::Marker(producer, outcome),
                 None => Entry::Batch(number_of(batch)),
