@@ -48,7 +48,7 @@ pub struct Listeners {
 /// The listeners before the storage is open.
 pub(crate) enum EarlyListeners {
     Bound(Listeners),
-    /// With `bucket.failover`, the start may wait for days. Clients and load balancers must pass over it meanwhile.
+    /// With `bucket.failover`, the start may wait for days. Clients and load balancers must not reach this broker meanwhile.
     Unbound(Vec<Secured>),
 }
 

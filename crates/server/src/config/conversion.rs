@@ -12,7 +12,7 @@ use super::{
 
 const NODE_ID: &str = "node.id";
 const SUPER_USERS: &str = "super.users";
-/// How the names of the broker and topic settings begin that a cluster refuses or ignores.
+/// The prefixes of the broker and topic settings that a cluster refuses or ignores.
 const FOR_SINGLE_BROKER: [&str; 18] = [
     "bucket.failover",
     "bucket.history.",
@@ -95,7 +95,7 @@ impl Conversion {
 
 fn make_single(layers: &mut [Layer], backup: Option<KnownBackup>) {
     remove(layers, |name, _| [DATABASE, BUCKET].contains(&name));
-    // The flag is the cluster's. It serves the backup too only if that needs a key, and has no other one.
+    // The flag names the cluster's key. The backup uses it too, but only if it needs a key and has no other one.
     let is_flag = |name: &str, place: &Place| name == KEY_FILE && *place == Place::Flag("--bucket-key");
     let mut given = layers.iter().flat_map(|it| &it.settings);
     let has_own_key = given.any(|(name, given)| *name == KEY_FILE && !is_flag(name, &given.place));

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, ops::Range};
 
 use crate::gaps::Gaps;
 
-/// What a reset covers: the topics or partitions that the user has named, or else each whole topic in which the group has an offset.
-/// The partitions with an offset would be too few, because consumers commit nothing where they have read nothing.
+/// Returns the topics or partitions that the user has named. If there are none, it returns each topic in which the group has an offset.
+/// It returns whole topics, because consumers commit no offset in a partition from which they have read nothing.
 pub fn scope<'a, Selection>(
     named: Vec<Selection>,
     topics_with_offsets: impl Iterator<Item = &'a str>,

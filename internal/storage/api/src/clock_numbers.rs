@@ -21,7 +21,7 @@ const SCHEMA_ID_CYCLE: (i64, i64) = (4, 32_000_000);
 /// A restore can skip a whole cycle. So the upper half of the ids has a smaller one, which leaves ids for thousands of restores.
 const HIGH_SCHEMA_ID_CYCLE: (i64, i64) = (1000, 100_000);
 const HIGH_SCHEMA_ID_MIN: i32 = 1 << 30;
-/// Starts are far more frequent than restores. So they have a small cycle, which the seconds make up for in 28 hours.
+/// Starts are far more frequent than restores, so they have a small cycle. The clock's seconds pass that many ids in 28 hours.
 const START_SCHEMA_ID_CYCLE: (i64, i64) = (4, 100_000);
 /// A start skips at least this many schema ids. The cycle passes them in four seconds, so most crash loops skip no whole cycle.
 const START_SCHEMA_IDS_SKIPPED: i32 = 1000;

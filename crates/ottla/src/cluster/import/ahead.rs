@@ -1,4 +1,4 @@
-//! The runs beside the live broker: they copy logs from its continuous backup, so that the last run has little to do.
+//! Copies logs from the continuous backup while the broker still runs, so that the last run has little to do.
 //!
 //! Each round reads the newest restore point, whose segments stay in the bucket.
 

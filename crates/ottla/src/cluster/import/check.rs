@@ -23,7 +23,7 @@ const DIRECTORY_UNREADABLE: Fault = Fault {
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Verdict {
     Passed,
-    /// The last run goes on, because clients wait for it. The copy itself refuses what it cannot do.
+    /// The last run continues despite these problems, because clients wait for it. The copy itself refuses what it cannot do.
     HasProblems,
     /// No run may go on.
     Overlaps,

@@ -57,7 +57,7 @@ impl<'a> OldBroker<'a> {
         Ok(self.backup.as_ref().map_err(ToString::to_string)?.as_ref())
     }
 
-    /// Fails if the backup shows that the directory is not the broker's last state. A backup that cannot tell is no obstacle.
+    /// Fails if the backup shows that the directory is not the broker's last state. It succeeds if the backup cannot show that.
     pub(super) fn expect_newest(&self) -> Result {
         use claims::ClaimError::{Behind, Cloned, InUse, Replaced};
         let dir = self.dir.display();

@@ -31,7 +31,7 @@ struct Join {
 }
 
 impl Transactions {
-    /// Has the coordinator of an id add partitions. A refusal is no error here, because the storage refuses the batches or the
+    /// Asks the coordinator of an id to add partitions. A refusal is no error here, because the storage refuses the batches or the
     /// offsets of a partition that was not added.
     pub(super) async fn join_at_coordinator(
         self: &Arc<Self>,

@@ -177,7 +177,7 @@ impl Logical {
     }
 
     /// The error for a string that [`Self::parse_bytes`] takes, if it has another value in Avro's own JSON encoding.
-    /// Only the exact text of [`Self::bytes`] is above doubt, and only if the record does not look like that encoding.
+    /// The exact text of [`Self::bytes`] is accepted, unless the record looks like that encoding.
     pub fn doubt(self, value: &Node, suspects_avro_json: bool) -> Option<String> {
         let text = value.as_str().filter(|it| !it.is_empty())?;
         if let Self::Decimal { precision, .. } = self

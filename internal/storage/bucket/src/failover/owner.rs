@@ -20,7 +20,7 @@ const LOOK_LIMIT: Duration = Duration::from_secs(8);
 /// An answer to an announcement costs the owner a claim, and an upload of its state. So the next one waits this long.
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_mins(10);
 
-/// What the bucket shows of its owner. A living owner changes it, if necessary after an announcement.
+/// The objects that show whether the bucket's owner is alive. A living owner writes heartbeats, or answers an announcement.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) struct Signs {
     /// The highest number in use, or 0.

@@ -19,7 +19,7 @@ use crate::{
 /// A requested partition, and the result of reading it.
 pub(super) struct Slot<'a> {
     pub(super) wanted: &'a Wanted,
-    /// Where to read. It leaves the requested offset in a gap, and if an old client gets nothing of the batches there.
+    /// Where to read. This is after the requested offset if that lies in a gap, or if an old client gets nothing of the batches there.
     pub(super) offset: Offset,
     /// Where to stop, if the client must not get the batches of a gap.
     pub(super) end: Offset,
