@@ -104,7 +104,7 @@ fn start(entry: Entry<'_>) -> ExitCode {
         peers.iter().for_each(|it| it.serves(broker));
         warn(&ports.open());
         if let Entry::Redpanda(_) = entry {
-            // Redpanda logs to the standard error. Version 0.6.0 used the standard output.
+            // Redpanda logs to the standard error, and some tools read only one of the streams.
             STDERR.say(REDPANDA_READY);
             STDOUT.say(REDPANDA_READY);
         }

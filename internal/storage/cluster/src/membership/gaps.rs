@@ -87,7 +87,8 @@ fn object_with_gaps(
     let mut directory = Directory::default();
     let mut body = Vec::new();
     for &(&log, &(ref offsets, epoch)) in logs {
-        let (base, next) = (offsets.end, offsets.end.plus(length));
+        let base = offsets.end;
+        let next = offsets.end.plus(length);
         let bytes = Vec::from_iter(gap_batches(base..next, epoch)).concat();
         let run =
             Run { base, next, max_time: TimestampMs::NONE, epoch, at: 0, len: bytes.len() as u32, crc: 0 };

@@ -194,7 +194,9 @@ async fn a_recovery_shows_although_the_server_hides_its_timeline() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_hold_spares_the_objects_of_earlier_and_unknown_incarnations() {
     let site = Site::new();
-    let (earlier, member, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let earlier = site.join(1).await;
+    let member = site.join(2).await;
+    let observer = site.observer().await;
     let meta = &member.meta;
     let unknown = ObjectId { incarnation: IncarnationId(5), seq: 3 };
     meta.mark_dead(vec![earlier.id(1), member.id(2), unknown]).await.unwrap();

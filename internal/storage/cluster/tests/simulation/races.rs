@@ -38,7 +38,8 @@ async fn records_are_not_read_while_their_rows_are_being_deleted() {
 #[tokio::test(start_paused = true)]
 async fn a_second_batch_does_not_overtake_a_first_one_that_was_lost_with_its_incarnation() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let idempotent = |number| build(builder(ProducerInstance::new(1, 0), number as i32), number, LARGE, 1);
     let first = broker.append(log, idempotent(0));
     cluster.fail_over();
@@ -91,7 +92,8 @@ async fn a_later_batch_does_not_overtake_one_that_was_refused_before_its_shard_c
 #[tokio::test(start_paused = true)]
 async fn a_batch_does_not_overtake_a_refused_one_when_sequences_start_again() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let idempotent = |sequence| build(builder(ProducerInstance::new(1, 0), sequence), 0, 10, 1);
     broker.cluster().note_refused(log, &idempotent(i32::MAX).header);
     let early = broker.write(log, idempotent(0)).await;
@@ -104,7 +106,8 @@ async fn a_batch_does_not_overtake_a_refused_one_when_sequences_start_again() {
 #[tokio::test(start_paused = true)]
 async fn a_small_batch_does_not_overtake_a_large_one_that_was_refused_without_the_bucket() {
     let (cluster, topic) = cluster(2).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let idempotent = |number, len| build(builder(ProducerInstance::new(1, 0), number as i32), number, len, 1);
     broker.host.set_reaches_bucket(false);
     drop(broker.append(topic.logs[1], batch(0, LARGE)));
@@ -142,7 +145,8 @@ async fn after_a_start_a_transaction_cannot_continue_in_a_log_that_lacks_its_fir
     let id_at =
         |hours_ago: i64| lowest_producer_id(TimestampMs(cluster.host().wall().0 - hours_ago * 3_600_000));
     let [running, forgotten] = [1, 25].map(|hours_ago| ProducerInstance::new(id_at(hours_ago).0, 0));
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let write =
         |producer, sequence| broker.write(log, build(builder(producer, sequence).transactional(), 0, 10, 1));
     for producer in [running, forgotten] {
@@ -171,7 +175,8 @@ async fn after_a_start_a_transaction_continues_in_a_log_that_may_replace_a_delet
 #[tokio::test(start_paused = true)]
 async fn a_batch_is_not_refused_by_an_answer_from_before_its_arrival() {
     let (cluster, topic) = cluster(2).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let producer = ProducerInstance::new(1, 0);
     let first = || build(builder(producer, 0).transactional(), 0, 10, 1);
     coordinate(&cluster, &topic, producer, Step::Add(topic.logs[1])).await;
@@ -270,7 +275,8 @@ async fn a_segment_has_no_gap_if_its_shard_leaves_and_returns_during_a_merge() {
 #[tokio::test(start_paused = true)]
 async fn a_dropped_download_leaves_no_block_in_the_cache() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     for number in 0..2 {
         broker.write(log, batch(number, LARGE)).await.unwrap();
     }

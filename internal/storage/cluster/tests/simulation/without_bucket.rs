@@ -228,7 +228,8 @@ async fn the_last_commit_on_the_machine_tells_a_snapshot_from_a_crash() {
 #[tokio::test(start_paused = true)]
 async fn groups_rejoin_only_if_all_brokers_were_down() {
     let (cluster, topic) = cluster(1).await;
-    let (cluster, stores) = (cluster.without_bucket(), cluster.stores());
+    let stores = cluster.stores();
+    let cluster = cluster.without_bucket();
     let row = GroupRow {
         id: "billing".into(),
         kind: GroupKind::Classic,
