@@ -11,13 +11,14 @@ use std::{
     time::Duration,
 };
 
+use ottla_http::{HttpServer, StartDelay};
 use ottla_lean::task::spawn_blocking;
 use ottla_storage::{
     Disk, Objects, bucket_folder,
     conditions::{Case, Conditions},
 };
 use ottla_storage_bucket::{
-    Bucket, BucketOptions, Copier, CopyOptions, KeyFile, OpenError,
+    Awaited, Bucket, BucketOptions, Copier, CopyOptions, KeyFile, OpenError, Wait,
     claims::{self, ClaimError},
     cuts::Target,
     restore::{Progress, RestoreOptions},
@@ -121,6 +122,7 @@ pub(crate) async fn open(
     authenticates: bool,
     environment: Environment,
     options: &Options,
+    http: Option<&HttpServer>,
 ) -> Result<(LocalStorage, Arc<Copier>), Error> {
     let settings = &config.settings.bucket;
     if settings.restores && matches!(claims::bucket_of(&*environment.disk, &config.data), Ok(Some(_))) {
@@ -153,6 +155,7 @@ pub(crate) async fn open(
         ..CopyOptions::default()
     };
     let progress = restore.progress.clone();
+    let mut waits = copy.waits.subscribe();
     let restore = settings.restores.then_some(restore);
     let (dir, options, own_bucket) = (config.data.clone(), options.clone(), bucket.clone());
     let open = move || ottla_storage_bucket::open(environment, &dir, &options, own_bucket, &copy, restore);
@@ -161,9 +164,27 @@ pub(crate) async fn open(
     }
     // The wait may never end, so the caller must be able to give it up.
     let mut waiting = CancelOnDrop(Some(bucket));
-    let opened = spawn_blocking(move || log_during(&progress, open)).await;
+    let mut opening = spawn_blocking(move || log_during(&progress, open));
+    let report = |wait: Option<Wait>| http.iter().for_each(|http| http.starting(wait.clone().map(delay)));
+    let opened = loop {
+        tokio::select! {
+            opened = &mut opening => break opened,
+            Ok(()) = waits.changed() => report(waits.borrow_and_update().clone()),
+        }
+    };
+    report(None);
     waiting.0 = None;
     Ok(opened.map_err(|error| Error::System(error.into()))??)
+}
+
+/// Probes need no user, so the reason names neither the bucket nor its error.
+fn delay(Wait { awaited, why }: Wait) -> StartDelay {
+    let reason = match awaited {
+        Awaited::Owner => "the broker waits, because another broker owns its bucket",
+        Awaited::Lease => "the broker waits until no other broker can have a lease of its bucket",
+        Awaited::Bucket => "the broker waits, because it cannot use its bucket; its log has the error",
+    };
+    StartDelay { reason, fault: (awaited == Awaited::Bucket).then_some(why) }
 }
 
 struct CancelOnDrop(Option<Bucket>);

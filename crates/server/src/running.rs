@@ -112,8 +112,9 @@ impl Running {
         let http;
         (self.http, http) = http::start(&config, &kafka, authenticates, files, &conditions)?;
 
-        let Opened { storage, kept, files: storage_files, thread, copier } =
-            wanted.open(&mut config, files, clock.clone(), random.clone(), faults).await?;
+        let Opened { storage, kept, files: storage_files, thread, copier } = wanted
+            .open(&mut config, files, clock.clone(), random.clone(), faults, self.http.as_ref())
+            .await?;
         let storage = Arc::<dyn Storage>::from(storage);
         (self.storage, self.cluster_thread, self.copier) = (Some(storage.clone()), thread, copier);
         if let Kept::OnDisk { .. } = kept {

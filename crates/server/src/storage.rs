@@ -3,6 +3,7 @@
 use std::{fs, net::SocketAddr, num::NonZeroUsize, sync::Arc};
 
 use ottla_engine::settings::Durability;
+use ottla_http::HttpServer;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Node, Random, Storage};
 use ottla_storage_bucket::{Bucket, Copier, moved};
@@ -77,6 +78,7 @@ impl Wanted {
     }
 
     /// `files` is the process's limit of open files. `faults` gets the reason if the storage cannot go on.
+    /// `http` learns why the start waits.
     pub(crate) async fn open(
         self,
         config: &mut Config,
@@ -84,6 +86,7 @@ impl Wanted {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
         faults: Arc<dyn Fn(&str) + Send + Sync>,
+        http: Option<&HttpServer>,
     ) -> Result<Opened, Error> {
         Ok(match self {
             Self::Given(storage) => {
@@ -115,7 +118,7 @@ impl Wanted {
                 let disk = Arc::new(disk);
                 let environment = Environment { disk: disk.clone(), clock, random, faults };
                 let opened = match bucket {
-                    Some(bucket) => bucket::open(config, bucket, authenticates, environment, &options)
+                    Some(bucket) => bucket::open(config, bucket, authenticates, environment, &options, http)
                         .await
                         .map(|(storage, copier)| (storage, Some(copier))),
                     None => LocalStorage::open(environment, &config.data, &options)

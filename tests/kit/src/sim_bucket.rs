@@ -39,6 +39,7 @@ struct Link {
     is_down: bool,
     delay: Duration,
     stalled_prefix: Option<String>,
+    stalls_writes: bool,
     refused_prefix: Option<String>,
     quota: Option<usize>,
     /// The bytes per second of all downloads, which take turns.
@@ -95,6 +96,11 @@ impl SimBucket {
     /// Makes the calls for keys with this prefix wait.
     pub fn stall(&self, prefix: Option<&str>) {
         self.link.lock().stalled_prefix = prefix.map(Into::into);
+    }
+
+    /// Makes all writes wait, or go on.
+    pub fn stall_writes(&self, stalls_writes: bool) {
+        self.link.lock().stalls_writes = stalls_writes;
     }
 
     /// Makes the calls for keys with this prefix fail.
@@ -164,7 +170,7 @@ impl SimBucket {
         if !delay.is_zero() {
             sleep(delay).await;
         }
-        while self.link.lock().stalled_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix)) {
+        while self.link.lock().stalls(kind, key) {
             sleep(STALL_PAUSE).await;
         }
         let refusal = ObjectError::Failed("503 Service Unavailable".into());
@@ -193,6 +199,13 @@ impl SimBucket {
             _ => {}
         }
         Err(refusal)
+    }
+}
+
+impl Link {
+    fn stalls(&self, kind: BucketCall, key: &str) -> bool {
+        (self.stalls_writes && matches!(kind, BucketCall::Put))
+            || self.stalled_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix))
     }
 }
 

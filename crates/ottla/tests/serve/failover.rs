@@ -1,10 +1,16 @@
 //! The recipe of `docs/run/failover.md`, with a folder as the bucket. `ottla-storage-bucket` tests the waits in simulated time.
 
-use std::{fs, path::Path, process::Stdio};
+use std::{
+    fs,
+    net::{SocketAddr, TcpListener},
+    path::Path,
+    process::Stdio,
+};
 
 use ottla_testing_internal::{Process, eventually};
 use rustix::process::Signal;
 use tempfile::TempDir;
+use ureq::Agent;
 
 use super::{
     check_refused,
@@ -12,21 +18,33 @@ use super::{
 };
 use crate::{alert_receiver::Receiver, cli::shell::Shell, http::web::Web};
 
-/// A marked folder, and its URL.
+/// A marked folder, and its URL. It shows a first boot that has stopped cleanly, so that the next one need not wait.
 fn bucket() -> (TempDir, String) {
     let folder = dir();
     fs::create_dir(folder.path().join("claims")).unwrap();
+    let heartbeats = folder.path().join("heartbeats/ffffffffffffffff");
+    fs::create_dir_all(&heartbeats).unwrap();
+    fs::write(heartbeats.join("0000000000000000-2-0"), "").unwrap();
+    fs::write(folder.path().join("first-boot"), "").unwrap();
     let url = format!("file://{}", folder.path().display());
     (folder, url)
 }
 
 /// Starts a broker, and returns when it says that it waits for this reason.
 fn waiting(dir: &Path, args: &[&str], reason: &str) -> Process {
-    let mut command = command(dir, &[&["--failover", "--set=http.listen=off"], args].concat());
+    let mut command = command(dir, &[&["--failover"], args].concat());
     let process = Process::spawn(command.stdout(Stdio::piped())).unwrap();
     let log = || fs::read_to_string(dir.join("log")).unwrap();
     assert!(eventually(|| log().contains(reason)), "{}", log());
     process
+}
+
+/// The reason why `/readyz` fails.
+fn not_ready(address: SocketAddr) -> String {
+    let agent = Agent::from(Agent::config_builder().http_status_as_error(false).proxy(None).build());
+    let mut response = agent.get(format!("http://{address}/readyz")).call().unwrap();
+    assert_eq!(response.status(), 503);
+    response.body_mut().read_to_string().unwrap()
 }
 
 fn shell(broker: &Ottla) -> Shell {
@@ -39,8 +57,11 @@ fn a_waiting_machine_has_no_port_and_ends_at_a_signal() {
     let owner = Web::start(&["--bucket", &url, "--failover"]);
     let second = dir();
     let address = owner.broker.addresses[0].to_string();
-    let process =
-        waiting(second.path(), &["--bucket", &url, "--listen", &address], "waiting: another broker owns");
+    let process = waiting(
+        second.path(),
+        &["--bucket", &url, "--listen", &address, "--set=http.listen=off"],
+        "waiting: another broker owns",
+    );
     assert_eq!(process.end(Signal::TERM).unwrap().code(), Some(0));
 }
 
@@ -64,14 +85,25 @@ fn a_replacement_has_the_records_and_sends_their_age() {
 }
 
 #[test]
-fn an_empty_mount_point_is_no_new_bucket() {
-    let (folder, machine) = (dir(), dir());
+fn an_empty_mount_point_is_no_new_bucket_and_causes_an_alert() {
+    let folder = dir();
+    let machine = dir();
     let url = format!("file://{}", folder.path().display());
-    let mut process =
-        waiting(machine.path(), &["--bucket", &url, "--listen=127.0.0.1:0"], "may not be mounted");
+    let receiver = Receiver::start();
+    let [alerts, _] = receiver.settings();
+    // No other test uses this address, so its port stays free.
+    let address = TcpListener::bind("127.0.0.27:0").unwrap().local_addr().unwrap();
+    let http = format!("--set=http.listen={address}");
+    let args = ["--bucket", &url, "--listen=127.0.0.1:0", &http, "--set", &alerts];
+    let _process = waiting(machine.path(), &args, "may not be mounted");
+    assert!(eventually(|| receiver.log.lock().unwrap().last_text.contains("may not be mounted")));
+    assert_eq!(receiver.take(), [["begun", "failover-blocked"].join(" ")]);
+    let reason = not_ready(address);
+    assert!(reason.contains("cannot use its bucket") && !reason.contains(&url), "{reason}");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+
     fs::create_dir(folder.path().join("claims")).unwrap();
-    process.read_until(&|line| line.starts_with("topics ")).unwrap();
+    assert!(eventually(|| not_ready(address).contains("until no other broker can have a lease")));
 }
 
 #[test]

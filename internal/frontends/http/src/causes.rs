@@ -20,6 +20,15 @@ pub(crate) static BROKER_STOPPED: Cause = Cause {
     command: None,
     ends_after: None,
 };
+pub(crate) static FAILOVER_BLOCKED: Cause = Cause {
+    code: "failover-blocked",
+    severity: Severity::Problem,
+    what: "A machine with bucket.failover cannot use its bucket.",
+    why: "It can neither start serving nor replace a dead broker.",
+    fix: "Check that this machine reaches the bucket, and may read and write there. It then goes on by itself.",
+    command: None,
+    ends_after: None,
+};
 pub(crate) static DISK_FILLING: Cause = Cause {
     code: "disk-filling",
     severity: Severity::Warning,

@@ -74,4 +74,4 @@ pub use login::TokenChecks;
 pub use login::fuzzing;
 pub use observed::process::{files_max, open_files};
 pub use peer::Port;
-pub use server::{HttpConfig, HttpServer};
+pub use server::{HttpConfig, HttpServer, StartDelay};

@@ -17,7 +17,7 @@ use ottla_network::{ConnectionLimits, Passwords};
 use ottla_storage::PeerService;
 use tokio::{
     runtime::{Builder, Runtime},
-    sync::mpsc,
+    sync::{mpsc, watch},
     task::{LocalSet, yield_now},
     time::timeout,
 };
@@ -41,6 +41,8 @@ const LAST_WORK_MAX: Duration = Duration::from_secs(3);
 /// How long it then waits for those threads to end.
 const THREADS_END_MAX: Duration = Duration::from_secs(1);
 
+const STARTING: &str = "the broker is starting: it reads its data directory, or joins its cluster";
+
 pub struct HttpConfig {
     pub access: Access,
     pub tokens: TokenChecks,
@@ -52,10 +54,19 @@ pub struct HttpConfig {
     pub connections_max: usize,
 }
 
+/// Why a start waits.
+pub struct StartDelay {
+    /// The answer to all requests. Anybody can read it.
+    pub reason: &'static str,
+    /// The error, if the start cannot use its bucket. One that lasts causes an alert.
+    pub fault: Option<String>,
+}
+
 type LateListener = Pin<Box<dyn Future<Output = tokio::net::TcpListener> + Send>>;
 
 enum Phase {
     AwaitingAddress(LateListener),
+    Starting(Option<StartDelay>),
     Ready(Arc<Broker>, Groups, Arc<Passwords>, ConnectionLimits),
     /// With the reason, if the storage has asked for the stop.
     Stopping(Option<StopCause>),
@@ -89,6 +100,11 @@ impl HttpServer {
     /// Serves the main port as soon as this future has bound it.
     pub fn listen_later(&self, listener: LateListener) {
         let _ = self.phases.send(Phase::AwaitingAddress(listener));
+    }
+
+    /// Reports that the start waits, or goes on.
+    pub fn starting(&self, delay: Option<StartDelay>) {
+        let _ = self.phases.send(Phase::Starting(delay));
     }
 
     /// Reports that the broker serves clients. `passwords` and `limits` are those of its network.
@@ -133,8 +149,7 @@ async fn run(
     config: HttpConfig,
     mut phases: mpsc::UnboundedReceiver<Phase>,
 ) -> Option<impl Future<Output = ()>> {
-    let services =
-        RefCell::new(Err("the broker is starting: it reads its data directory, or joins its cluster"));
+    let services = RefCell::new(Err(STARTING));
     let service = Rc::new(Service {
         access: config.access,
         tokens: config.tokens,
@@ -164,11 +179,17 @@ async fn run(
     };
     listeners.into_iter().for_each(|(port, listener)| accept(port, listener));
     let (mut idle, alerts) = (None, Rc::new(Alerts::new(config.alerts)));
+    let start_fault = watch::Sender::new(None);
+    spawn_local(alerting::report_blocked_start(alerts.clone(), start_fault.subscribe()));
     while let Some(phase) = phases.recv().await {
         match phase {
             Phase::AwaitingAddress(listener) => {
                 let accept = accept.clone();
                 spawn_local(async move { accept(Port::Main, listener.await) });
+            }
+            Phase::Starting(delay) => {
+                *service.services.borrow_mut() = Err(delay.as_ref().map_or(STARTING, |it| it.reason));
+                start_fault.send_replace(delay.and_then(|it| it.fault));
             }
             Phase::Ready(broker, groups, passwords, limits) => {
                 let services = Services::open(broker, groups, passwords, limits, alerts.clone());

@@ -33,6 +33,7 @@ pub use bucket::{
     BLOCK_BYTES, Bucket, BucketError, BucketOptions, Chunk, Downloads, Listing, Pending, Uploads,
 };
 pub use copier::{Copier, CopyOptions, KeyFile};
+pub use failover::{Awaited, Wait};
 pub use open::open;
 pub use open_error::OpenError;
 pub use was_encrypted::was_encrypted;

@@ -37,7 +37,7 @@ pub fn open(
     {
         restore::take_over(&environment, dir, options, &bucket, &restore)?;
     }
-    let failover = Failover::new(&environment, dir, &bucket);
+    let failover = Failover::new(&environment, dir, &bucket, &copy.waits);
     let mut lease = match &copy.failover {
         Some(restore) => failover.claim(options, restore, copy.interval)?,
         None => {

@@ -1,12 +1,15 @@
 //! Machines with `bucket.failover`, in simulated time.
 
-use std::thread::{self, JoinHandle};
+use std::{
+    fs,
+    thread::{self, JoinHandle},
+};
 
 use ottla_records::{LogId, TimestampMs};
 use ottla_simulator::simulate;
 use ottla_storage::Storage;
 use ottla_storage_bucket::{
-    CopyOptions, OpenError,
+    Awaited, CopyOptions, OpenError,
     claims::ClaimError,
     cuts::{ChainError, Target},
     restore::{RestoreError, RestoreOptions},
@@ -16,6 +19,9 @@ use crate::{
     claims::clone_of,
     harness::{Machine, Store, batch, pass_seconds},
 };
+
+/// The time after which a start may serve in a bucket without heartbeats, with a margin.
+const FIRST_BOOT_SECONDS: u64 = 25;
 
 /// A start on its own thread.
 struct Start(JoinHandle<Result<Store, OpenError>>);
@@ -45,7 +51,7 @@ fn with_failover(seed: u64) -> Machine {
 
 /// The bucket has the record "a".
 fn serving(machine: &Machine) -> (Store, LogId) {
-    let store = Start::on(machine).ends_within(2).unwrap();
+    let store = Start::on(machine).ends_within(FIRST_BOOT_SECONDS).unwrap();
     let log = store.create(1);
     store.append(log, "a");
     store.cut();
@@ -60,6 +66,17 @@ fn count(machine: &Machine, prefix: &str) -> usize {
     machine.sim.keys().iter().filter(|key| key.starts_with(prefix)).count()
 }
 
+fn delete(machine: &Machine, prefix: &str) {
+    for key in machine.sim.keys().iter().filter(|key| key.starts_with(prefix)) {
+        machine.sim.replace_object(key, None);
+    }
+}
+
+/// What the starts of these options wait for.
+fn awaited(machine: &Machine) -> Option<Awaited> {
+    machine.copy.waits.borrow().as_ref().map(|wait| wait.awaited)
+}
+
 #[test]
 fn one_of_two_waiting_machines_replaces_a_dead_owner_and_the_other_follows_a_clean_stop() {
     simulate(4, |seed| {
@@ -69,7 +86,7 @@ fn one_of_two_waiting_machines_replaces_a_dead_owner_and_the_other_follows_a_cle
         pass_seconds(200 + seed);
         assert!(starts.iter().all(Start::is_waiting) && accepts(&store, log));
         store.cut();
-        assert!(count(&first, "heartbeats/") <= 13 && count(&first, "claims/") == 1);
+        assert!(count(&first, "heartbeats/") <= 14 && count(&first, "claims/") == 1);
 
         drop(store);
         pass_seconds(27);
@@ -236,15 +253,15 @@ fn no_start_serves_during_an_outage() {
             pass_seconds(100);
             assert!(start.is_waiting());
             machine.sim.set_down(false);
-            start.ends_within(5)
+            start
         };
-        let store = start_in_outage(&machine).unwrap();
+        let store = start_in_outage(&machine).ends_within(FIRST_BOOT_SECONDS + 2).unwrap();
         let log = store.create(1);
         store.append(log, "a");
         store.close();
-        start_in_outage(&machine).unwrap().close();
-        assert_eq!(start_in_outage(&machine.other()).unwrap().values(log), ["a"]);
-        assert!(start_in_outage(&machine).is_err());
+        start_in_outage(&machine).ends_within(5).unwrap().close();
+        assert_eq!(start_in_outage(&machine.other()).ends_within(5).unwrap().values(log), ["a"]);
+        assert!(start_in_outage(&machine).ends_within(5).is_err());
     });
 }
 
@@ -272,7 +289,7 @@ fn a_broker_without_the_setting_can_get_it_or_hand_over_at_once() {
         let log = store.create(1);
         store.append(log, "a");
         store.close();
-        let store = Start::on(&machine).ends_within(2).unwrap();
+        let store = Start::on(&machine).ends_within(FIRST_BOOT_SECONDS).unwrap();
         store.cut();
         store.close();
         Machine { copy: CopyOptions::default(), ..machine.clone() }.open().close();
@@ -306,12 +323,168 @@ fn a_waiting_machine_makes_no_first_boot_in_an_emptied_bucket() {
         let other = machine.other();
         let waiting = thread::spawn(move || other.die_during_start(100));
         pass_seconds(5);
-        for key in machine.sim.keys() {
-            machine.sim.replace_object(&key, None);
-        }
+        delete(&machine, "");
+        pass_seconds(5);
+        assert_eq!(awaited(&machine), Some(Awaited::Bucket));
         pass_seconds(100);
         waiting.join().unwrap();
         assert_eq!(count(&machine, "claims/"), 0);
+    });
+}
+
+#[test]
+fn a_fresh_machine_leaves_an_emptied_bucket_to_the_running_owner() {
+    simulate(3, |seed| {
+        let owner = with_failover(seed);
+        let (store, log) = serving(&owner);
+        pass_seconds(6 + seed);
+        let objects = owner.sim.snapshot();
+        delete(&owner, "");
+        let refusal = Start::on(&owner.other()).ends_within(40).err().unwrap();
+        assert!(matches!(refusal, OpenError::Restore(RestoreError::Chain(ChainError::NoBase))), "{refusal}");
+        assert!(!accepts(&store, log));
+        assert!(store.cases("lease-expired")[0].contains("no longer has the backup"));
+
+        objects.keys().iter().for_each(|key| _ = owner.sim.replace_object(key, objects.object(key)));
+        pass_seconds(7);
+        assert!(accepts(&store, log));
+    });
+}
+
+#[test]
+fn a_first_claim_in_an_emptied_bucket_outlasts_the_lease_of_an_unreachable_owner() {
+    simulate(2, |seed| {
+        for has_data in [false, true] {
+            let old = with_failover(seed);
+            serving(&old).0.close();
+            // The first claim of the new machine does not collide with the second one of the owner.
+            let store = Start::on(&old).ends_within(2).unwrap();
+            let new = old.other();
+            if has_data {
+                new.open_without_bucket().close();
+            }
+            old.sim.set_down(true);
+            delete(&old, "");
+            let _successor = Start::on(&new).ends_within(FIRST_BOOT_SECONDS).unwrap();
+            old.sim.set_down(false);
+            let third = new.other();
+            let waiting = thread::spawn(move || third.die_during_start(60));
+            for _ in 0..60 {
+                assert!(store.storage.lacks_lease(), "{has_data}");
+                pass_seconds(1);
+            }
+            waiting.join().unwrap();
+            assert_eq!(count(&old, "claims/"), 1);
+        }
+    });
+}
+
+#[test]
+fn an_owner_whose_claim_has_expired_keeps_its_lease() {
+    simulate(1, |seed| {
+        let machine = with_failover(seed);
+        let (store, _) = serving(&machine);
+        delete(&machine, "claims/");
+        for _ in 0..40 {
+            pass_seconds(1);
+            assert!(!store.storage.lacks_lease());
+        }
+        assert_eq!(count(&machine, "claims/"), 1);
+    });
+}
+
+#[test]
+fn a_waiting_machine_replaces_an_owner_in_a_crash_loop() {
+    simulate(2, |seed| {
+        for fails_in_recovery in [true, false] {
+            let owner = with_failover(seed);
+            let (store, log) = serving(&owner);
+            pass_seconds(70 + seed);
+            let mut waiting = Vec::from([Start::on(&owner.other()), Start::on(&owner.other())]);
+            drop(store);
+            if fails_in_recovery {
+                fs::write(owner.path().join("state.db"), [1; 8192]).unwrap();
+            }
+            let has_lost = |error| {
+                matches!(error, OpenError::Claim(ClaimError::Replaced { .. } | ClaimError::Cloned { .. }))
+            };
+            let last_start = (1..6).find(|_| owner.try_open(None).is_err_and(has_lost));
+            assert!(matches!(last_start, Some(3 | 4)), "{fails_in_recovery}: {last_start:?}");
+            pass_seconds(FIRST_BOOT_SECONDS);
+            waiting.sort_by_key(Start::is_waiting);
+            let successor = waiting.remove(0).ends_within(0).unwrap();
+            assert_eq!(successor.values(log), ["a"]);
+            pass_seconds(30);
+            assert!(accepts(&successor, log));
+            successor.close();
+            waiting.remove(0).ends_within(4).unwrap();
+        }
+    });
+}
+
+#[test]
+fn an_owner_that_serves_again_after_a_crash_loop_keeps_the_bucket() {
+    simulate(1, |seed| {
+        let owner = with_failover(seed);
+        let log = serving(&owner).1;
+        (0..3).for_each(|_| drop(owner.try_open(None).unwrap()));
+        let store = owner.try_open(None).unwrap();
+        let waiting = Start::on(&owner.other());
+        pass_seconds(70);
+        store.append(log, "b");
+        drop(store);
+        // The count has begun again.
+        let store = owner.try_open(None).unwrap();
+        assert!(waiting.is_waiting());
+        store.close();
+        assert_eq!(waiting.ends_within(4).unwrap().values(log), ["a", "b"]);
+    });
+}
+
+#[test]
+fn a_bucket_that_only_stalls_writes_replaces_nobody() {
+    simulate(3, |seed| {
+        let owner = with_failover(seed);
+        let waiting = owner.other();
+        let (store, log) = serving(&owner);
+        let start = Start::on(&waiting);
+        pass_seconds(7 + seed);
+        owner.sim.stall_writes(true);
+        waiting.sim.stall_writes(true);
+        pass_seconds(32);
+        assert!(!accepts(&store, log));
+        // The owner's repeated request comes later than that of the waiting machine.
+        waiting.sim.stall_writes(false);
+        pass_seconds(3);
+        owner.sim.stall_writes(false);
+        pass_seconds(60);
+        assert!(start.is_waiting() && accepts(&store, log));
+        store.close();
+        start.ends_within(4).unwrap();
+    });
+}
+
+#[test]
+fn a_waiting_machine_notices_that_it_may_not_write() {
+    simulate(1, |seed| {
+        let owner = with_failover(seed);
+        let waiting = owner.other();
+        let (store, _) = serving(&owner);
+        assert_eq!(awaited(&owner), None);
+        let start = Start::on(&waiting);
+        pass_seconds(1);
+        assert_eq!(awaited(&waiting), Some(Awaited::Owner));
+        waiting.sim.set_quota(0);
+        pass_seconds(305);
+        for _ in 0..30 {
+            assert_eq!(awaited(&waiting), Some(Awaited::Bucket));
+            pass_seconds(1);
+        }
+        waiting.sim.set_quota(usize::MAX);
+        pass_seconds(3);
+        assert_eq!(awaited(&waiting), Some(Awaited::Owner));
+        store.close();
+        start.ends_within(4).unwrap();
     });
 }
 
@@ -323,7 +496,7 @@ fn a_first_boot_that_dies_before_its_restore_point_needs_nobody() {
         {
             let first = with_failover(seed);
             first.sim.stall(Some(stalled));
-            first.die_during_start(3);
+            first.die_during_start(FIRST_BOOT_SECONDS + 2);
             assert_eq!((count(&first, "claims/"), count(&first, "bases/")), (1, 0), "{stalled}");
             first.sim.stall(None);
             let next = if is_same_directory { first.clone() } else { first.other() };

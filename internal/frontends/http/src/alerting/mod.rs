@@ -6,6 +6,7 @@
 //! | `reports` | collects the faults of all brokers |
 //! | `saved` | keeps the ledger of a single broker across a restart and a restore |
 //! | `stop` | tells why a single broker stops by itself, or does not start |
+//! | `waiting` | tells that a machine with `bucket.failover` cannot use its bucket |
 //! | `heartbeat` | shows that the broker is alive |
 //!
 //! No task keeps the services while it waits for a receiver, so one that hangs does not delay an ordinary stop.
@@ -15,6 +16,7 @@ mod reports;
 mod rounds;
 mod saved;
 mod stop;
+mod waiting;
 
 use std::rc::Rc;
 
@@ -27,6 +29,7 @@ pub use self::stop::StopCause;
 pub(crate) use self::{
     reports::answer_sender,
     stop::{report_refused_start, report_stop},
+    waiting::report_blocked_start,
 };
 use crate::{
     alerts::{Alerts, HEARTBEAT_URL, Refusal, URL},

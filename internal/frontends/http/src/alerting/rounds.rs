@@ -17,7 +17,7 @@ use crate::{
     services::Services,
 };
 
-const INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 /// No case ends this soon after a start, a change of the sender or an outage, because the brokers may not have detected its fault again yet.
 const GRACE: Duration = Duration::from_secs(60);
 /// The wait after a failed message doubles up to the first time. A receiver can ask for up to the second.
@@ -36,7 +36,7 @@ struct Turn {
 
 /// The messages that have failed in a row.
 #[derive(Default)]
-struct Failures {
+pub(super) struct Failures {
     count: u32,
     retry_at: Option<Instant>,
 }
@@ -124,14 +124,14 @@ impl Turn {
 }
 
 impl Failures {
-    fn add(&mut self, asked: Option<Duration>) {
+    pub(super) fn add(&mut self, asked: Option<Duration>) {
         let doubled = INTERVAL.saturating_mul(2_u32.saturating_pow(self.count)).min(RETRY_WAIT_MAX);
         // The next round comes after an interval anyway.
         let wait = asked.unwrap_or_default().min(RETRY_AFTER_MAX).max(doubled - INTERVAL);
         *self = Self { count: self.count.saturating_add(1), retry_at: Some(Instant::now() + wait) };
     }
 
-    fn must_wait(&self) -> bool {
+    pub(super) fn must_wait(&self) -> bool {
         self.retry_at.is_some_and(|at| Instant::now() < at)
     }
 }

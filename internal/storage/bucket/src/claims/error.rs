@@ -30,7 +30,7 @@ pub enum ClaimError {
     )]
     Replaced { url: String },
     #[error(
-        "a broker on another clone of this disk was running, and keeps {url}. If this one is a test, run \
+        "a broker on another clone of this disk, or a successor with --failover, has {url}. If this one is a test, run \
          `ottla storage leave-bucket`, and use another bucket or none. {TAKE_BACK}; that stops the other broker"
     )]
     Cloned { url: String },

@@ -171,14 +171,19 @@ impl Claim {
 
     /// Checks that the bucket has this claim and no later one. Every successor then sees all objects that were stored before.
     pub fn confirm(&self) -> Result<(), ClaimError> {
+        self.confirm_in(&self.bucket)
+    }
+
+    /// Like [`confirm`](Self::confirm), but the caller's handle sets the time limit.
+    pub(crate) fn confirm_in(&self, bucket: &Bucket) -> Result<(), ClaimError> {
         self.quick_watches_left.store(0, Ordering::Relaxed);
-        self.refuse_successor_in(&self.bucket)?;
         let note = self.note();
-        if !has_own(&note, &self.bucket)? {
-            compare(note.clone(), &*self.environment.disk, &self.dir, &self.bucket)?;
-            stored::reserve(&self.bucket)?;
-            if !stored::create(&self.bucket, note.claim, note.token)? {
-                return Err(taken(&note, &self.bucket));
+        self.refuse_successor(&note, bucket)?;
+        if !has_own(&note, bucket)? {
+            compare(note.clone(), &*self.environment.disk, &self.dir, bucket)?;
+            stored::reserve(bucket)?;
+            if !stored::create(bucket, note.claim, note.token)? {
+                return Err(taken(&note, bucket));
             }
             self.has_expired.store(true, Ordering::Relaxed);
         }
@@ -192,7 +197,7 @@ impl Claim {
             .quick_watches_left
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
         {
-            Ok(_) => self.refuse_successor_in(&self.bucket),
+            Ok(_) => self.refuse_successor(&self.note(), &self.bucket),
             Err(_) => self.confirm(),
         }
     }
@@ -212,14 +217,13 @@ impl Claim {
         self.has_expired.swap(false, Ordering::Relaxed)
     }
 
-    /// Checks that no later claim exists. The caller's handle sets the time limit.
-    pub(crate) fn refuse_successor_in(&self, bucket: &Bucket) -> Result<(), ClaimError> {
-        let note = self.note();
+    /// Checks that no later claim exists.
+    fn refuse_successor(&self, note: &Note, bucket: &Bucket) -> Result<(), ClaimError> {
         match stored::find(bucket, note.claim + 1 + u64::from(self.is_announced), note.announcement_token())?
         {
             Found::Missing => Ok(()),
             Found::Own => Err(ClaimError::Contested { url: self.bucket.url().into() }),
-            Found::Foreign | Found::Damaged => Err(taken(&note, &self.bucket)),
+            Found::Foreign | Found::Damaged => Err(taken(note, bucket)),
         }
     }
 

@@ -16,12 +16,14 @@ use ottla_storage::{
 use ottla_storage_local::capture::{Capture, CaptureError, StateVersion};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use thiserror::Error;
+use tokio::sync::watch;
 
 use super::causes::FAILS;
 use crate::{
     bucket::{Bucket, BucketError},
     claims::{Claim, ClaimError},
     cuts::{Base, CutId},
+    failover::Wait,
     pieces::{Pieces, PiecesError, PreparedBase},
     restore::RestoreOptions,
 };
@@ -51,6 +53,8 @@ pub struct CopyOptions {
     pub key_file: Option<Arc<dyn KeyFile>>,
     /// With `bucket.failover`: how an empty directory is restored.
     pub failover: Option<RestoreOptions>,
+    /// With `bucket.failover`: shows why the start waits.
+    pub waits: watch::Sender<Option<Wait>>,
 }
 
 /// The file from which the broker has read the bucket's keys.
@@ -74,6 +78,7 @@ impl Default for CopyOptions {
             is_key_off: false,
             key_file: None,
             failover: None,
+            waits: watch::Sender::new(None),
         }
     }
 }

@@ -30,8 +30,14 @@ pub(super) fn refuse_unmarked_folder(bucket: &Bucket) -> Result<(), ClaimError> 
     }
 }
 
+/// Checks that a new backup can begin in this bucket.
+pub(super) fn prepare(bucket: &Bucket) -> Result<(), ClaimError> {
+    refuse_unmarked_folder(bucket)?;
+    claims::reserve(bucket)
+}
+
 pub(super) fn set_mark(bucket: &Bucket) -> Result<(), ClaimError> {
-    claims::reserve(bucket)?;
+    prepare(bucket)?;
     Ok(bucket.write(MARK, Bytes::new())?)
 }
 

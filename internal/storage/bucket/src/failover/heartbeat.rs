@@ -10,16 +10,32 @@ use crate::{
 pub(super) const HEARTBEATS: &str = "heartbeats";
 /// The most keys in memory.
 const DELETED_MAX: usize = 1000;
+/// After this many failed starts in a row, a waiting machine takes over during the next one.
+const FAILED_STARTS_MAX: u64 = 2;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Heartbeat {
     pub(super) claim: u64,
     pub(super) number: u64,
-    /// Whether its broker has stopped, and no earlier lease is left.
-    pub(super) is_last: bool,
+    pub(super) stage: Stage,
+    /// How often its directory has started since it last served for a minute.
+    pub(super) starts: u64,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Stage {
+    Starting = 0,
+    Serving = 1,
+    /// The broker has stopped, and no earlier lease is left.
+    Stopped = 2,
 }
 
 impl Heartbeat {
+    /// Whether its broker is in a crash loop, and serves nobody at the moment.
+    pub(super) fn is_failing(self) -> bool {
+        self.starts > FAILED_STARTS_MAX && self.stage != Stage::Serving
+    }
+
     pub(super) fn newest(bucket: &Bucket) -> Result<Option<Self>, BucketError> {
         bucket.list(HEARTBEATS, None).find_map(|key| key.map(|key| Self::parse(&key)).transpose()).transpose()
     }
@@ -38,13 +54,15 @@ impl Heartbeat {
 
     /// The numbers are inverted, so that a listing begins with the newest.
     fn key(self) -> String {
-        keys::key(HEARTBEATS, !self.claim, !self.number, &[self.is_last.into()])
+        keys::key(HEARTBEATS, !self.claim, !self.number, &[self.stage as u64, self.starts])
     }
 
     fn parse(key: &str) -> Option<Self> {
-        let [claim, number, is_last @ (0 | 1)] = keys::numbers(HEARTBEATS, key)?[..] else { return None };
+        let [claim, number, stage, starts] = keys::numbers(HEARTBEATS, key)?[..] else { return None };
+        let stage =
+            [Stage::Starting, Stage::Serving, Stage::Stopped].into_iter().find(|it| *it as u64 == stage)?;
         // The catalog has 32 bits for a claim.
         let claim = u32::try_from(!claim).ok()?.into();
-        Some(Self { claim, number: !number, is_last: is_last == 1 })
+        Some(Self { claim, number: !number, stage, starts })
     }
 }

@@ -1,12 +1,12 @@
 //! The time for which the owner of a bucket may acknowledge records, and the thread that extends it.
 //!
-//! A lease counts from before a heartbeat, and only if no later claim exists after that heartbeat. A successor claims, and then
-//! looks at the heartbeats. So it sees each heartbeat that has given a lease.
+//! A lease counts from before a heartbeat, and only if the bucket then has the owner's claim and no later one. A successor claims,
+//! and then looks at the heartbeats. So it sees each heartbeat that has given a lease, unless somebody has deleted that.
 
 use std::{
     sync::{
-        Arc,
-        atomic::{AtomicI64, Ordering::SeqCst},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
     },
     thread::{self, JoinHandle},
     time::Duration,
@@ -15,7 +15,7 @@ use std::{
 use ottla_storage::Clock;
 use parking_lot::Mutex;
 
-use super::heartbeat::Heartbeat;
+use super::heartbeat::{Heartbeat, Stage};
 use crate::{
     bucket::{Bucket, BucketError},
     claims::{Claim, ClaimError},
@@ -30,11 +30,14 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(8);
 const OPTIONAL_LIMIT: Duration = Duration::from_secs(2);
 /// One in this many heartbeats deletes the earlier ones.
 const HEARTBEATS_PER_DELETION: u64 = 12;
+/// A start has succeeded when the broker has served for this long.
+const PROBATION: Duration = Duration::from_mins(1);
 
 /// Dropping it ends the heartbeats, as a crash would.
 pub(crate) struct Lease {
     pub(crate) claim: Arc<Claim>,
     pub(crate) term: Arc<Term>,
+    run: Arc<Run>,
     /// The thread has a child of it.
     bucket: Bucket,
     renewals: Option<(Bucket, JoinHandle<()>)>,
@@ -48,13 +51,27 @@ pub(crate) struct Term {
     failure: Mutex<Option<String>>,
 }
 
+/// What the heartbeats say about this run of the broker.
+struct Run {
+    /// See [`Heartbeat::starts`].
+    starts: u64,
+    /// A monotonic time.
+    serves_since: OnceLock<Duration>,
+    /// Whether the last heartbeat that has given a lease [invites a takeover](Heartbeat::is_failing).
+    looks_failing: AtomicBool,
+}
+
 impl Lease {
-    /// Begins the heartbeats. The leases of earlier claims may still run.
+    /// Begins the heartbeats. The leases of earlier claims may still run. `starts` includes this start.
     pub(super) fn start(
         claim: Arc<Claim>,
         bucket: &Bucket,
         clock: Arc<dyn Clock>,
+        starts: u64,
     ) -> Result<Self, ClaimError> {
+        let run = Arc::new(Run { starts, serves_since: OnceLock::new(), looks_failing: true.into() });
+        // The start may fail before the thread has written anything, and must count then too. This heartbeat gives no lease.
+        let _ = run.heartbeat(&claim, 0, &*clock).write(&bucket.with_time_limit(OPTIONAL_LIMIT));
         let term = Arc::new(Term {
             clock,
             steady_end: i64::MIN.into(),
@@ -63,18 +80,34 @@ impl Lease {
         });
         let of_thread = bucket.child();
         let body = {
-            let (claim, bucket, term) = (claim.clone(), of_thread.clone(), term.clone());
-            move || drop(keep_renewing(&claim, &bucket, &term))
+            let claim = claim.clone();
+            let bucket = of_thread.clone();
+            let term = term.clone();
+            let run = run.clone();
+            move || drop(keep_renewing(&claim, &bucket, &term, &run))
         };
         let thread =
             thread::Builder::new().name("bucket-lease".into()).spawn(body).map_err(ClaimError::Thread)?;
-        Ok(Self { claim, term, bucket: bucket.clone(), renewals: Some((of_thread, thread)) })
+        Ok(Self { claim, term, run, bucket: bucket.clone(), renewals: Some((of_thread, thread)) })
+    }
+
+    /// Lets the next heartbeats say that the broker serves.
+    pub(super) fn announce_service(&self) {
+        self.run.serves_since.get_or_init(|| self.term.clock.monotonic());
+    }
+
+    /// Whether the lease runs, and the heartbeats invite no takeover.
+    pub(super) fn is_undisputed(&self) -> bool {
+        !self.term.has_ended() && !self.run.looks_failing.load(SeqCst)
     }
 
     /// Lets a successor go on at once. If the bucket does not take that message, the successor only waits longer.
     pub(crate) fn release(mut self) {
         self.end();
-        let last = Heartbeat { claim: self.claim.number(), number: u64::MAX, is_last: true };
+        let last = Heartbeat {
+            stage: Stage::Stopped,
+            ..self.run.heartbeat(&self.claim, u64::MAX, &*self.term.clock)
+        };
         let _ = last.write(&self.bucket.with_time_limit(OPTIONAL_LIMIT));
     }
 
@@ -118,10 +151,8 @@ impl Term {
         claim: &Claim,
         bucket: &Bucket,
     ) -> Result<(), ClaimError> {
-        let outcome = heartbeat
-            .write(bucket)
-            .map_err(ClaimError::from)
-            .and_then(|()| claim.refuse_successor_in(bucket));
+        let outcome =
+            heartbeat.write(bucket).map_err(ClaimError::from).and_then(|()| claim.confirm_in(bucket));
         *self.failure.lock() = outcome.as_ref().err().map(ClaimError::to_string);
         outcome?;
         self.steady_end.store(since.0.saturating_add(millis(LEASE)), SeqCst);
@@ -134,12 +165,21 @@ impl Term {
     }
 }
 
+impl Run {
+    fn heartbeat(&self, claim: &Claim, number: u64, clock: &dyn Clock) -> Heartbeat {
+        let served = self.serves_since.get().map(|since| clock.monotonic().saturating_sub(*since));
+        let stage = served.map_or(Stage::Starting, |_| Stage::Serving);
+        let starts = if served >= Some(PROBATION) { 0 } else { self.starts };
+        Heartbeat { claim: claim.number(), number, stage, starts }
+    }
+}
+
 /// Runs until `bucket` is cancelled. It only renews: the copier answers a clone, and stops the broker after a takeover.
-fn keep_renewing(claim: &Claim, bucket: &Bucket, term: &Term) -> Result<(), BucketError> {
-    for number in 0_u64.. {
+fn keep_renewing(claim: &Claim, bucket: &Bucket, term: &Term, run: &Run) -> Result<(), BucketError> {
+    for number in 1_u64.. {
         let began = term.clock.monotonic();
         let since = term.now();
-        let heartbeat = Heartbeat { claim: claim.number(), number, is_last: false };
+        let heartbeat = run.heartbeat(claim, number, &*term.clock);
         let is_confirmed = loop {
             match term.renew(since, heartbeat, claim, &bucket.with_time_limit(REQUEST_LIMIT)) {
                 Ok(()) => break true,
@@ -148,7 +188,10 @@ fn keep_renewing(claim: &Claim, bucket: &Bucket, term: &Term) -> Result<(), Buck
                 Err(_) => bucket.pause(RETRY_PAUSE)?,
             }
         };
-        if is_confirmed && number.is_multiple_of(HEARTBEATS_PER_DELETION) {
+        if is_confirmed {
+            run.looks_failing.store(heartbeat.is_failing(), SeqCst);
+        }
+        if is_confirmed && number % HEARTBEATS_PER_DELETION == 1 {
             // The next deletion takes what this one leaves.
             let _ = heartbeat.delete_earlier(&bucket.with_time_limit(OPTIONAL_LIMIT));
         }

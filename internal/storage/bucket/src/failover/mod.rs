@@ -6,6 +6,7 @@
 //! | `lease` | the owner's right to acknowledge records |
 //! | `owner` | watches the owner from another machine |
 //! | `first_boot` | tells a new bucket from one whose backup is missing |
+//! | `wait` | tells why a start waits |
 //!
 //! Invariants:
 //! - A start returns only when it has a lease, and all earlier leases have ended.
@@ -15,25 +16,19 @@ mod first_boot;
 mod heartbeat;
 mod lease;
 mod owner;
+mod wait;
 
-use std::{
-    cell::{Cell, RefCell},
-    io::ErrorKind,
-    path::Path,
-    sync::Arc,
-    time::Duration,
-};
+use std::{cell::Cell, io::ErrorKind, path::Path, sync::Arc, time::Duration};
 
 use ottla_storage::Clock;
 use ottla_storage_files::file_names::{LOCK_FILE, RESERVE_FILE};
 use ottla_storage_local::{Environment, Options, formats::lock};
 use ottla_storage_tools::target::check_empty;
+use tokio::sync::watch;
 
 pub(crate) use self::lease::Lease;
-use self::{
-    lease::HEARTBEAT_INTERVAL,
-    owner::{Sighting, Signs},
-};
+pub use self::wait::{Awaited, Wait};
+use self::{lease::HEARTBEAT_INTERVAL, owner::Sighting, wait::Waits};
 use crate::{
     bucket::{Bucket, BucketError},
     claims::{self, BUCKET_FILE, CLONE_WAIT, Claim, ClaimError},
@@ -43,12 +38,8 @@ use crate::{
 };
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// If a write takes longer before a takeover, the bucket may have silenced the owner.
-const WRITE_LIMIT: Duration = Duration::from_secs(2);
 /// How often a start looks whether its lease has begun.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A start repeats the reason for its wait after this time.
-const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
 /// A first boot creates these files before its state database.
 const EARLY_FILES: [&str; 2] = [BUCKET_FILE, RESERVE_FILE];
 
@@ -61,19 +52,23 @@ pub(crate) struct Failover<'a> {
     others_end: Cell<Option<Duration>>,
     /// The highest claim that this start has seen while it waited, or 0.
     highest_claim: Cell<u64>,
-    /// The last reason for a wait, and when it was logged.
-    said: RefCell<(String, Duration)>,
+    waits: Waits<'a>,
 }
 
 impl<'a> Failover<'a> {
-    pub(crate) fn new(environment: &'a Environment, dir: &'a Path, bucket: &'a Bucket) -> Self {
+    pub(crate) fn new(
+        environment: &'a Environment,
+        dir: &'a Path,
+        bucket: &'a Bucket,
+        waits: &'a watch::Sender<Option<Wait>>,
+    ) -> Self {
         Self {
             environment,
             dir,
             bucket,
             others_end: Cell::default(),
             highest_claim: Cell::default(),
-            said: RefCell::default(),
+            waits: Waits::new(waits, &*environment.clock),
         }
     }
 
@@ -104,16 +99,17 @@ impl<'a> Failover<'a> {
 
     /// Begins the heartbeats of the first claim of a directory with data.
     pub(crate) fn start_lease(&self, claim: &Arc<Claim>) -> Result<Lease, OpenError> {
-        self.retry(|| Ok(self.lease_after(Sighting::take(self.bucket, self.clock())?, claim.clone())?))
+        self.retry(|| Ok(self.lease_after(Sighting::take(self.bucket, self.clock())?, claim.clone(), 1)?))
     }
 
     /// Waits until this lease is the only one.
     pub(crate) fn wait_for(&self, lease: &Lease) -> Result<(), OpenError> {
         let left = || self.others_end.get().unwrap_or(Duration::MAX).saturating_sub(self.clock().monotonic());
         if !left().is_zero() {
-            self.say("the lease of the previous broker may still run");
+            self.waits.report(Awaited::Lease, "the lease of the previous broker may still run");
             self.bucket.pause(left())?;
         }
+        lease.announce_service();
         self.retry(|| {
             loop {
                 // No copier runs yet that would do this.
@@ -121,10 +117,10 @@ impl<'a> Failover<'a> {
                     Err(ClaimError::Contested { .. }) => lease.claim.defend()?,
                     watched => watched?,
                 }
-                if !lease.term.has_ended() && left().is_zero() {
+                if lease.is_undisputed() && left().is_zero() {
                     return Ok(());
                 }
-                let failure = lease.term.failure().inspect(|why| self.say(why));
+                let failure = lease.term.failure().inspect(|why| self.waits.report(Awaited::Bucket, why));
                 self.bucket.pause(failure.map_or(POLL_INTERVAL, |_| RETRY_PAUSE))?;
             }
         })
@@ -161,17 +157,15 @@ impl<'a> Failover<'a> {
         let Self { environment, dir, bucket, .. } = *self;
         claims::check_kind(bucket)?;
         moved::refuse_backup(bucket)?;
+        if self.highest_claim.get() == 0 && first_boot::is_unused(bucket)? {
+            // A mistake shows before the wait.
+            first_boot::prepare(bucket)?;
+        }
         let (signs, sighting) =
-            owner::wait_until_gone(bucket, self.clock(), &self.highest_claim, &|why| self.say(why))?;
-        let take_claim = || {
-            if signs.may_have_owner() {
-                // After a failure, the wait counts from zero again.
-                claims::reserve(&bucket.with_time_limit(WRITE_LIMIT))?;
-            }
-            if Signs::read(bucket)? != signs {
-                return Err(ClaimError::InUse { url: bucket.url().into() });
-            }
-            Claim::take_after(signs.claim, environment, dir, bucket).map(Arc::new)
+            owner::wait_until_gone(bucket, self.clock(), &self.highest_claim, &self.waits)?;
+        let take_lease = || {
+            let claim = Claim::take_after(signs.confirm(bucket)?, environment, dir, bucket)?;
+            self.lease_after(sighting, Arc::new(claim), 1)
         };
         // An unfinished restore proves that the bucket had a backup.
         if !restore::is_unfinished(dir) && first_boot::is_unused(bucket)? {
@@ -180,16 +174,15 @@ impl<'a> Failover<'a> {
                 return Err(ClaimError::InUse { url: bucket.url().into() }.into());
             }
             let _lock = lock(dir)?;
-            first_boot::refuse_unmarked_folder(bucket)?;
             first_boot::set_mark(bucket)?;
-            let lease = self.lease_after(sighting, take_claim()?)?;
+            let lease = take_lease()?;
             // Until the claim, another first boot could still finish.
             return Ok(first_boot::is_unused(bucket)?.then_some(lease));
         }
         // Its heartbeats keep other machines waiting until the restore is complete.
         let mut lease = None;
         restore::take_over_with(environment, dir, options, bucket, restore, &mut || {
-            Ok(lease.insert(self.lease_after(sighting, take_claim()?)?).claim.clone())
+            Ok(lease.insert(take_lease()?).claim.clone())
         })?;
         Ok(None)
     }
@@ -207,7 +200,7 @@ impl<'a> Failover<'a> {
         let mut sighting = Sighting::take(bucket, self.clock())?;
         // The original of a clone answers between two cuts. Until then, its heartbeats show that it lives.
         while claims::announce(disk, dir, bucket)? {
-            self.say("the last broker on this directory has not stopped cleanly, and may run on a clone of the disk");
+            self.waits.report(Awaited::Lease, "the last broker on this directory has not stopped cleanly, and may run on a clone of the disk");
             bucket.pause(cut_interval.clamp(HEARTBEAT_INTERVAL, CLONE_WAIT.0) + CLONE_WAIT.1)?;
             let later = Sighting::take(bucket, self.clock())?;
             if later.heartbeat == sighting.heartbeat {
@@ -218,34 +211,31 @@ impl<'a> Failover<'a> {
         let claim = Arc::new(Claim::take(environment, dir, bucket)?);
         // Since an earlier claim of this start, all heartbeats that gave a lease were its own.
         if self.others_end.get().is_some() {
-            return Ok(Some(Lease::start(claim, bucket, environment.clock.clone())?));
+            return Ok(Some(Lease::start(claim, bucket, environment.clock.clone(), 1)?));
         }
-        Ok(Some(self.lease_after(sighting, claim)?))
+        let earlier_starts = sighting.heartbeat.map_or(0, |it| it.starts);
+        Ok(Some(self.lease_after(sighting, claim, earlier_starts.saturating_add(1))?))
     }
 
     /// The sighting is from before the claim, or later.
-    fn lease_after(&self, sighting: Sighting, claim: Arc<Claim>) -> Result<Lease, ClaimError> {
+    fn lease_after(&self, sighting: Sighting, claim: Arc<Claim>, starts: u64) -> Result<Lease, ClaimError> {
         self.others_end.set(Some(sighting.end_of_leases(self.bucket, self.clock())?));
-        Lease::start(claim, self.bucket, self.environment.clock.clone())
+        Lease::start(claim, self.bucket, self.environment.clock.clone(), starts)
     }
 
     /// Repeats a step while the bucket fails, or its folder is missing.
     fn retry<T>(&self, step: impl Fn() -> Result<T, OpenError>) -> Result<T, OpenError> {
         loop {
             match step() {
-                Err(error) if may_pass(&error) && !self.bucket.is_cancelled() => self.say(&error.to_string()),
-                outcome => return outcome,
+                Err(error) if may_pass(&error) && !self.bucket.is_cancelled() => {
+                    self.waits.report(Awaited::Bucket, &error.to_string());
+                }
+                outcome => {
+                    self.waits.end();
+                    return outcome;
+                }
             }
             self.bucket.pause(RETRY_PAUSE)?;
-        }
-    }
-
-    fn say(&self, why: &str) {
-        let now = self.clock().monotonic();
-        let mut said = self.said.borrow_mut();
-        if said.0 != why || now - said.1 >= REMINDER_INTERVAL {
-            tracing::info!("waiting: {why}");
-            *said = (why.into(), now);
         }
     }
 

@@ -4,10 +4,14 @@ use std::{cell::Cell, time::Duration};
 
 use ottla_storage::Clock;
 
-use super::{heartbeat::Heartbeat, lease::LEASE};
+use super::{
+    heartbeat::{Heartbeat, Stage},
+    lease::LEASE,
+    wait::{Awaited, Waits},
+};
 use crate::{
     bucket::{Bucket, BucketError},
-    claims::{self, CLONE_WAIT},
+    claims::{self, CLONE_WAIT, ClaimError},
     cuts::{Chain, ChainError, CutId, Target},
     restore::clean_stop,
 };
@@ -17,6 +21,10 @@ const SILENCE: Duration = LEASE.saturating_add(Duration::from_secs(2));
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// A slower look counts as an outage.
 const LOOK_LIMIT: Duration = Duration::from_secs(8);
+/// If a write takes longer, the bucket may have silenced the owner.
+const WRITE_LIMIT: Duration = Duration::from_secs(2);
+/// A waiting machine tries a write this often, so that a lost permission shows before a takeover needs it.
+const WRITE_INTERVAL: Duration = Duration::from_mins(5);
 /// An answer to an announcement costs the owner a claim, and an upload of its state. So the next one waits this long.
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_mins(10);
 
@@ -31,8 +39,14 @@ pub(super) struct Signs {
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Owner {
-    /// It has stopped cleanly, or the bucket never had one.
+    /// It has stopped cleanly.
     Gone,
+    /// The bucket has no claim. It is new, or somebody has emptied it, and its owner may still have a lease.
+    Unknown,
+    /// The bucket has lost the newest claim, but has an earlier one. So the numbers no longer tell who owns it.
+    Lost,
+    /// It is in a crash loop.
+    Failing,
     WithLease,
     /// The newest claim has no heartbeat. The fields are the last cut, and the number of parts that follow it.
     WithoutLease(Option<CutId>, usize),
@@ -45,7 +59,7 @@ pub(super) struct Sighting {
     at: Duration,
 }
 
-/// Waits until the bucket has no living owner. `say` learns why it waits.
+/// Waits until the bucket has no living owner.
 ///
 /// An outage ends the wait with an error. The next one counts from zero, because the outage may have silenced the owner too.
 /// `highest_claim` outlasts such errors. Claims only grow, so a bucket that shows a lower one has lost objects.
@@ -53,38 +67,58 @@ pub(super) fn wait_until_gone(
     bucket: &Bucket,
     clock: &dyn Clock,
     highest_claim: &Cell<u64>,
-    say: &dyn Fn(&str),
-) -> Result<(Signs, Sighting), BucketError> {
+    waits: &Waits<'_>,
+) -> Result<(Signs, Sighting), ClaimError> {
+    let url = bucket.url();
     let mut signs = Signs::read(bucket)?;
     let mut since = clock.monotonic();
     let mut silence = Duration::ZERO;
     let mut announcement_pause = SILENCE;
+    let mut write_due = since;
     loop {
         highest_claim.set(highest_claim.get().max(signs.claim));
-        let (is_gone, why) = match signs.owner {
-            _ if signs.claim < highest_claim.get() => (
-                false,
-                "its claim has vanished, but it may still run. Bring the deleted objects back, or mount the folder again",
+        let owner = if signs.claim < highest_claim.get() { Owner::Lost } else { signs.owner };
+        if matches!(owner, Owner::WithLease | Owner::WithoutLease(..)) && clock.monotonic() >= write_due {
+            prove_write(bucket)?;
+            write_due = clock.monotonic() + WRITE_INTERVAL;
+        }
+        let (awaited, why) = match owner {
+            Owner::Gone | Owner::Failing => break,
+            Owner::Unknown | Owner::WithLease if silence >= SILENCE => break,
+            Owner::Unknown => (
+                Awaited::Lease,
+                format!(
+                    "{url} is empty. A first boot takes {SILENCE:?}, in case the bucket has just been emptied under a running broker"
+                ),
             ),
-            Owner::Gone => (true, ""),
-            Owner::WithLease => (silence >= SILENCE, "this one takes over when its heartbeats end"),
+            Owner::Lost => (
+                Awaited::Bucket,
+                format!(
+                    "{url} has lost the claim of a broker that may still run. Bring the deleted objects back, or mount the folder again"
+                ),
+            ),
+            Owner::WithLease => (
+                Awaited::Owner,
+                format!("another broker owns {url}; this one takes over when its heartbeats end"),
+            ),
             Owner::WithoutLease(..) => {
                 let is_announced = silence >= SILENCE && claims::is_announcement(bucket, signs.claim)?;
                 if !is_announced && silence >= announcement_pause {
                     claims::announce_after(bucket, signs.claim)?;
                     announcement_pause = ANNOUNCEMENT_PAUSE;
                 }
-                let is_unanswered = is_announced && silence >= CLONE_WAIT.0 + CLONE_WAIT.1;
+                if is_announced && silence >= CLONE_WAIT.0 + CLONE_WAIT.1 {
+                    break;
+                }
                 (
-                    is_unanswered,
-                    "it writes no heartbeats, so a takeover can take minutes. Give it --failover too",
+                    Awaited::Owner,
+                    format!(
+                        "another broker owns {url}; it writes no heartbeats, so a takeover can take minutes. Give it --failover too"
+                    ),
                 )
             }
         };
-        if is_gone {
-            return Ok((signs, Sighting { heartbeat: signs.heartbeat, at: since }));
-        }
-        say(&format!("another broker owns {}; {why}", bucket.url()));
+        waits.report(awaited, &why);
         bucket.pause(LOOK_INTERVAL)?;
         let asked_at = clock.monotonic();
         let found = Signs::read(bucket)?;
@@ -94,20 +128,47 @@ pub(super) fn wait_until_gone(
         }
         silence = asked_at.saturating_sub(since);
     }
+    waits.end();
+    Ok((signs, Sighting { heartbeat: signs.heartbeat, at: since }))
+}
+
+fn prove_write(bucket: &Bucket) -> Result<(), ClaimError> {
+    claims::reserve(&bucket.with_time_limit(WRITE_LIMIT))
 }
 
 impl Signs {
-    /// Whether only its silence says that the owner has ended.
-    pub(super) fn may_have_owner(self) -> bool {
-        self.owner != Owner::Gone
+    /// The last look before a takeover. Returns the number that the new claim must follow.
+    pub(super) fn confirm(self, bucket: &Bucket) -> Result<u64, ClaimError> {
+        if self.owner != Owner::Gone {
+            // After a failure, the wait counts from zero again.
+            prove_write(bucket)?;
+        }
+        let now = Self::read(bucket)?;
+        if now == self || now.owner == Owner::Failing {
+            Ok(now.claim)
+        } else {
+            Err(ClaimError::InUse { url: bucket.url().into() })
+        }
     }
 
-    pub(super) fn read(bucket: &Bucket) -> Result<Self, BucketError> {
+    fn read(bucket: &Bucket) -> Result<Self, BucketError> {
         let bucket = &bucket.with_time_limit(LOOK_LIMIT);
         let claim = claims::newest_claim(bucket)?;
         let heartbeat = Heartbeat::newest(bucket)?;
+        // A crash loop spends most of its time between an announcement and the next claim.
+        if let Some(newest) = heartbeat.filter(|it| it.is_failing())
+            && (claim == newest.claim || claim == newest.claim + 1 && claims::is_announcement(bucket, claim)?)
+        {
+            return Ok(Self { claim, heartbeat, owner: Owner::Failing });
+        }
         if let Some(newest) = heartbeat.filter(|it| it.claim >= claim) {
-            let owner = if newest.is_last { Owner::Gone } else { Owner::WithLease };
+            // The second listing tells a lost claim from one that has followed the first listing.
+            let is_lost = newest.claim > claim && (1..newest.claim).contains(&claims::newest_claim(bucket)?);
+            let owner = match newest.stage {
+                _ if is_lost => Owner::Lost,
+                Stage::Stopped => Owner::Gone,
+                Stage::Starting | Stage::Serving => Owner::WithLease,
+            };
             return Ok(Self { claim: newest.claim, heartbeat, owner });
         }
         let chain = match Chain::find(bucket, Target::Newest) {
@@ -117,7 +178,9 @@ impl Signs {
         let cut = chain.as_ref().map(|chain| chain.last().id);
         let claim = cut.map_or(claim, |cut| cut.claim.max(claim));
         let has_stopped = cut.is_some_and(|cut| cut.claim == claim && clean_stop(bucket, cut).is_some());
-        let owner = if claim == 0 || has_stopped {
+        let owner = if claim == 0 {
+            Owner::Unknown
+        } else if has_stopped {
             Owner::Gone
         } else {
             Owner::WithoutLease(cut, chain.map_or(Ok(0), |chain| chain.count_later_parts(bucket))?)
@@ -135,9 +198,10 @@ impl Sighting {
     pub(super) fn end_of_leases(self, bucket: &Bucket, clock: &dyn Clock) -> Result<Duration, BucketError> {
         let now = Self::take(bucket, clock)?;
         Ok(match now.heartbeat {
-            None | Some(Heartbeat { is_last: true, .. }) => Duration::ZERO,
+            Some(Heartbeat { stage: Stage::Stopped, .. }) => Duration::ZERO,
+            // This includes a bucket without heartbeats, because somebody may have deleted them.
             same if same == self.heartbeat => self.at + SILENCE,
-            Some(_) => now.at + SILENCE,
+            _ => now.at + SILENCE,
         })
     }
 }
