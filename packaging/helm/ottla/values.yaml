@@ -46,6 +46,8 @@ backup:
 
 # Whether a single broker runs without a volume, and each new pod restores the backup. It requests volume.size of its node's disk.
 failover: false
+# With failover under Argo CD, the chart cannot see the release. Repeat backup.url here if the release is new, or that backup is complete.
+confirmedBackupUrl: ""
 
 cluster:
   enabled: false

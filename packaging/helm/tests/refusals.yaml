@@ -16,6 +16,9 @@ backup is for a single broker: { cluster: *cluster, backup: { url: "s3://a" } }
 single broker with backup.url: { failover: true }
 on the node's disk: { failover: true, backup: { url: "s3://a" }, volume: { existingClaim: a } }
 each pod has another name: { failover: true, backup: { url: "s3://a" }, advertise: pod }
+failover restores by itself: { failover: true, backup: { url: "s3://a" }, settings: { bucket.restore: true } }
+and bucket.restore.at: { failover: true, backup: { url: "s3://a" }, settings: { bucket: { restore.at: 1 } } }
+needs conditional writes: { failover: true, backup: { url: "s3://a" }, settings: { bucket.unfenced: "true" } }
 derives it from failover: { settings: { bucket.failover: true } }
 backup.url is missing: { backup: { variablesSecret: { name: a } } }
 region needs: { cluster: { <<: *cluster, bucket: { url: "gs://a", region: b } } }

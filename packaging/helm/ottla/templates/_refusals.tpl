@@ -19,6 +19,31 @@
   {{- include "ottla.settingRefusals" .Values -}}
   {{- if not .Values.allowClearText }}{{ include "ottla.clearTextRefusals" .Values }}{{ end -}}
   {{- include "ottla.upgradeRefusals" . -}}
+  {{- include "ottla.emptyBrokerRefusals" . -}}
+{{- end -}}
+
+{{/* With failover, a new pod has only what is in its bucket, and takes an empty bucket for a first boot. */}}
+{{- define "ottla.emptyBrokerRefusals" -}}
+  {{- $old := include "ottla.oldWorkload" . | fromYaml -}}
+  {{- if and $old (or .Values.failover (eq $old.kind "Deployment")) -}}
+    {{- $before := include "ottla.backupLocation" (first $old.spec.template.spec.containers).env -}}
+    {{- $hasMoved := ne $before (include "ottla.backupLocation" (include "ottla.variables" . | fromYamlArray)) -}}
+    {{- $status := $old.status | default dict -}}
+    {{- if eq $old.kind "Deployment" -}}
+      {{- if $hasMoved -}}
+        {{- fail "the data of this release is only in its backup, so keep backup.url, backup.endpoint and backup.account. To use another bucket, uninstall the release, copy all objects, and install it again" -}}
+      {{- end -}}
+    {{- else if $hasMoved -}}
+      {{- fail "failover would start without the data of this release. First upgrade with these values of backup and without failover, and wait until the backup is complete" -}}
+    {{- else if not (and $status.updatedReplicas $status.readyReplicas) -}}
+      {{- /* A broker claims a new bucket before it is ready, and no first boot follows a claim. */ -}}
+      {{- fail "the broker is not ready with its present values, so its backup may be missing. Turn failover on when it is ready" -}}
+    {{- end -}}
+  {{- else if and .Values.failover (or .Release.IsUpgrade (include "ottla.cannotLook" .)) -}}
+    {{- if ne (.Values.confirmedBackupUrl | default "") .Values.backup.url -}}
+      {{- fail "the chart cannot see whether this release has data that backup.url lacks. If the release is new, or its backup there is complete, set confirmedBackupUrl to the same URL" -}}
+    {{- end -}}
+  {{- end -}}
 {{- end -}}
 
 {{/* Stops before a new default locks clients or brokers out. */}}
@@ -61,12 +86,18 @@
 {{- end -}}
 
 {{- define "ottla.failoverRefusals" -}}
+  {{- $given := dict -}}
+  {{- include "ottla.flatten" (list "" .settings $given) -}}
   {{- if not (.backup).url -}}
     {{- fail "failover is for a single broker with backup.url" -}}
   {{- else if or .volume.existingClaim .volume.storageClass -}}
     {{- fail "failover keeps the data on the node's disk; remove volume.existingClaim and volume.storageClass" -}}
   {{- else if eq (.advertise | default "") "pod" -}}
     {{- fail "advertise: with failover, each pod has another name, so remove this value" -}}
+  {{- else if or (get $given "bucket.restore" | toString | lower | eq "true") (hasKey $given "bucket.restore.at") -}}
+    {{- fail "failover restores by itself; remove bucket.restore and bucket.restore.at from the settings" -}}
+  {{- else if get $given "bucket.unfenced" | toString | lower | eq "true" -}}
+    {{- fail "failover needs conditional writes; remove bucket.unfenced from the settings" -}}
   {{- end -}}
 {{- end -}}
 

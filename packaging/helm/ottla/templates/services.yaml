@@ -51,8 +51,8 @@ spec:
   # Keeps the client's address, by which the broker limits failed logins.
   externalTrafficPolicy: Local
   {{- end }}
-  # A broker can lead partitions before its first probe.
-  publishNotReadyAddresses: true
+  # A broker can lead partitions before its first probe. But with failover, the pod of a dead node stays beside its successor.
+  publishNotReadyAddresses: {{ not $.Values.failover }}
   selector:
     {{- include "ottla.selector" $ | nindent 4 }}
     apps.kubernetes.io/pod-index: {{ quote $id }}
