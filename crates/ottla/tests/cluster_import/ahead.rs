@@ -149,15 +149,16 @@ fn the_backup_refuses_an_older_copy_of_the_directory_but_not_the_newest() {
     single.stop();
     let newest = single.copy_data("newest");
 
-    let output = site.run(&["cluster", "import", older.to_str().unwrap()], 4);
-    assert!(output.contains("may be an older copy"), "{output}");
-    site.await_no_connections();
+    for flags in [&["--dry-run"][..], &[]] {
+        let output = site.run(&[&["cluster", "import", older.to_str().unwrap()], flags].concat(), 4);
+        assert!(output.contains("may be an older copy"), "{output}");
+    }
     let output = site.run(&["cluster", "import", newest.to_str().unwrap()], 0);
-    assert!(!output.contains("the backup cannot confirm"), "{output}");
+    assert!(!output.contains("backup cannot confirm"), "{output}");
 
     fs::remove_dir_all(single.dir.path().join("backup")).unwrap();
     let output = single.import(&Site::new(), 0);
-    assert!(output.contains("the backup cannot confirm"), "{output}");
+    assert!(output.contains("backup cannot confirm"), "{output}");
 }
 
 /// A single broker with a continuous backup in a folder.

@@ -11,12 +11,12 @@ const BEGIN: &str = "# --- ottla.toml for the cluster ---";
 const END: &str = "# --- end of ottla.toml ---";
 const NO_HTTP: &str = "--set=http.listen=off";
 
-fn text(path: &Path) -> &str {
+pub(super) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
 #[track_caller]
-fn expect_all(output: &str, parts: &[&str]) {
+pub(super) fn expect_all(output: &str, parts: &[&str]) {
     for part in parts {
         assert!(output.contains(part), "{part:?} is not in {output}");
     }
@@ -80,7 +80,6 @@ fn the_server_of_init_moves_with_the_printed_configuration() {
     expect_all(&output, &["The old disk", "The old backup"]);
     assert!(!output.contains(BEGIN), "{output}");
     assert_eq!(site.sql("SELECT count(*) FROM setting WHERE owner LIKE '%mqtt.home%'"), "1");
-    expect_all(&site.run(&dry_run, 4), &["this cluster is not empty"]);
     assert_eq!(command(dir.path(), &["--config=ottla.toml", NO_HTTP]).status().unwrap().code(), Some(4));
     expect_all(&fs::read_to_string(path("log")).unwrap(), &["moved-to-cluster"]);
 

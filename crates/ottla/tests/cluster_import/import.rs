@@ -69,13 +69,15 @@ fn clients_find_everything_again_and_continue() {
     assert!(output.contains("imported 8 topics"), "{output}");
     fs::remove_file(data.join("moved-to-cluster")).unwrap();
     assert_eq!(files(&data), untouched);
-    assert!(site.run(&import, 4).contains("this cluster is not empty: it has topics"));
+    let other = released();
+    let import_other = ["cluster", "import", other.path().to_str().unwrap()];
+    assert!(site.run(&import_other, 4).contains("this cluster is not empty: it has topics"));
     assert_eq!(site.sql("SELECT min(epoch) > 1 FROM shard"), "t");
     assert_eq!(site.sql("SELECT producer_epoch, is_committed FROM txn WHERE id = 'late'"), "1|f");
     assert_eq!(site.sql("SELECT count(*) FROM fact WHERE name IN ('cluster_id', 'decoy_secret')"), "2");
 
     let brokers = site.start::<2>();
-    assert!(site.run(&import, 4).contains("is running: stop all brokers first"));
+    assert!(site.run(&import_other, 4).contains("is running: stop all brokers first"));
     let kafka = connect(&brokers[0].broker);
     let after = block_on(observe(&kafka));
     for (what, value) in &before {
@@ -127,7 +129,7 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
     let output = site.run(&["cluster", "import", damaged.path().to_str().unwrap()], 4);
     assert!(output.contains("orders: 2 partitions") && output.contains("is damaged"), "{output}");
 
-    // This import stops at its first line of output, after the first topic.
+    // This import stops at its first line of output.
     let import = ["cluster", "import", intact.path().to_str().unwrap()];
     let (mut full, _unread) = UnixStream::pair().unwrap();
     full.set_nonblocking(true).unwrap();
@@ -137,8 +139,8 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
     site.await_no_connections();
     let failed = site.sql("SELECT life FROM broker");
     let mut stuck = site.aim(command.args(import)).stdout(OwnedFd::from(full)).spawn().unwrap();
-    let new_topics = format!("SELECT count(*) FROM topic, broker WHERE life <> {failed}");
-    assert!(eventually(|| site.sql(&new_topics) == "3"));
+    let new_runs = format!("SELECT count(*) FROM broker WHERE life <> {failed}");
+    assert!(eventually(|| site.sql(&new_runs) == "1"));
     let output = site.run(&import, 4);
     stuck.kill().and_then(|()| stuck.wait()).unwrap();
     assert!(output.contains("another import into this cluster is running"), "{output}");
@@ -146,18 +148,16 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
     let output = site.run(&["serve", "--listen", "127.0.0.1:0", "--set", "http.listen=off"], 4);
     assert!(output.contains("an import is running or was interrupted"), "{output}");
 
+    // The refused broker's last statement may still hold the lock that shows a running import.
+    site.await_no_connections();
     let output = site.run(&import, 0);
     assert!(output.contains("imported 3 topics") && output.contains("4 groups"), "{output}");
     assert_eq!(site.sql("SELECT count(*) FROM member"), "2");
-    let [web] = site.start();
+    // The records are years old. Both brokers must keep them, however long the comparison takes.
+    let keeping = ["--set=log.cleaner.min.compaction.lag.ms=9000000000000", "--set=log.retention.ms=-1"];
+    let [web] = site.start_with(&[AUTHORIZER, &keeping].concat());
     let cwd = dir();
-    let args = [
-        "--data",
-        single.path().to_str().unwrap(),
-        "--set",
-        "log.cleaner.min.compaction.lag.ms=9000000000000",
-    ];
-    let single = Ottla::start(cwd.path(), &args);
+    let single = Ottla::start(cwd.path(), &[["--data", single.path().to_str().unwrap()], keeping].concat());
     let (cluster, single) = (connect(&web.broker), (connect(&single), single));
     for (topic, partitions, count) in [("orders", 2, 600), ("compacted", 1, 600), ("trimmed", 1, 1496)] {
         let records = block_on(read(&cluster, topic, partitions, ReadCommitted));

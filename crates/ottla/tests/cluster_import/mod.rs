@@ -8,6 +8,7 @@ mod import;
 mod mqtt;
 mod operators;
 mod queues;
+mod refusals;
 mod schema_rows;
 pub(crate) mod site;
 mod transactions;

@@ -30,6 +30,8 @@ fn an_import_carries_all_rows_and_replaces_only_those_of_an_interrupted_one() {
             "11500"
         );
         site.await_no_connections();
+        // The rows now look like another broker's.
+        site.sql("DELETE FROM fact WHERE name = 'source_of_import'");
         assert!(site.run(&import, 4).contains("it has a schema registry"));
         site.sql("INSERT INTO fact VALUES ('import', '')");
     }

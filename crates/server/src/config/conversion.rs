@@ -1,15 +1,18 @@
 //! Derives the configuration of a cluster from that of a single broker, for `ottla cluster import`.
 
+use std::path;
+
 use ottla_engine::settings::{BROKER, Value, variables::name_for};
 
 use super::{
-    Config, ConfigError, Flags, Host, Layer, Layered, Place, Placed, Sources,
+    Config, ConfigError, Flags, Host, Image, Layer, Layered, Place, Placed, Sources,
     bucket::{KEY_FILE, URL},
     cluster::{self, BUCKET, DATABASE},
     layer::{last_value, remove},
     show::{key, string, toml},
 };
 
+const NEW_FILE: &str = "the cluster's ottla.toml";
 const NODE_ID: &str = "node.id";
 const SUPER_USERS: &str = "super.users";
 /// The prefixes of the broker and topic settings that a cluster refuses or ignores.
@@ -87,9 +90,34 @@ impl Conversion {
     /// The cluster's configuration as a file that the parser has accepted. It has no secret that the old file lacks.
     pub fn file(&self, machine: &impl Host) -> Result<String, ConfigError> {
         let text = to_file(&self.cluster);
-        let args = Flags { config: Some("the cluster's ottla.toml".into()), ..Flags::default() };
+        let args = Flags { config: Some(NEW_FILE.into()), ..Flags::default() };
         Layered::parse(&args, Vec::new(), Some(text.clone().into()))?.resolve(machine)?;
         Ok(text)
+    }
+
+    /// Fails if the variables keep a broker from starting with this [`file`](Self::file), or override a value from a flag.
+    pub fn check_variables(&self, file: &str, machine: &impl Host) -> Result<(), ConfigError> {
+        let args = Flags { config: Some(NEW_FILE.into()), ..Flags::default() };
+        let started = Sources { args, file: Some(file.into()) }.load(machine, |_| {})?;
+        for (name, place) in started.places.iter() {
+            let is_variable = matches!(place, Place::Variable(_)) && !Image::is_default(place);
+            if is_variable && !has_same_value(name, &started, &self.cluster) {
+                let why = format!("the cluster needs another value of {name}, or none");
+                return Err(ConfigError::new(place.clone(), why));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Settings that a cluster ignores count as the same.
+fn has_same_value(name: &str, one: &Config, other: &Config) -> bool {
+    match name {
+        "listen" => one.listen == other.listen,
+        "advertise" => one.advertise == other.advertise,
+        // A key without a bucket ends the start, but `off` does not.
+        KEY_FILE => one.settings.bucket.key_file == other.settings.bucket.key_file,
+        _ => is_for_single_broker(name) || one.settings.given(name) == other.settings.given(name),
     }
 }
 
@@ -133,6 +161,12 @@ fn to_file(config: &Config) -> String {
                     line("# The passwords of this URL are left out. Give each broker PGPASSWORD.".into());
                 }
                 line(format!("{} = {}", key(name), string(&shown)));
+            }
+            // The broker has another working directory than this command.
+            (KEY_FILE, Some(Place::Flag(_)))
+                if let Some(Ok(file)) = config.settings.bucket.key_file.as_ref().map(path::absolute) =>
+            {
+                line(format!("{} = {}", key(name), string(&file.to_string_lossy())));
             }
             (_, Some(place)) => line(assignment(&key(name), name, value, place)),
             (_, None) => {}
@@ -190,7 +224,68 @@ fn without_passwords(url: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::{ffi::OsString, io, net::SocketAddr, path::Path};
+
     use super::*;
+    use crate::config::HostPort;
+
+    struct Variables<'a>(&'a [(&'a str, &'a str)]);
+
+    impl Host for Variables<'_> {
+        fn read(&self, _: &Path, _: usize) -> io::Result<Vec<u8>> {
+            Ok("'bucket.url' = 'file:///backup'".into())
+        }
+
+        fn variables(&self) -> Vec<(OsString, OsString)> {
+            self.0.iter().map(|(name, value)| (name.into(), value.into())).collect()
+        }
+
+        fn addresses(&self, host: &HostPort) -> io::Result<Vec<SocketAddr>> {
+            Ok(vec![SocketAddr::new(host.host.parse().unwrap(), host.port)])
+        }
+    }
+
+    #[test]
+    fn a_variable_is_refused_if_the_cluster_would_not_start_as_checked() {
+        let bucket = "cluster.bucket=s3://b/cluster";
+        for (name, value, set, is_refused) in [
+            ("OTTLA_SET_BUCKET_URL", "s3://b/old", &[][..], true),
+            ("OTTLA_SET_BUCKET_URL", "s3://b/old", &[bucket], false),
+            ("OTTLA_SET_BUCKET_URL", "file:///old", &[], false),
+            ("OTTLA_SET_BUCKET_FAILOVER", "true", &[bucket], true),
+            ("OTTLA_SET_BUCKET_RESTORE", "true", &[bucket], true),
+            ("OTTLA_SET_RESTORE_FROM_SNAPSHOT", "true", &[], true),
+            ("OTTLA_SET_BUCKET_KEY_LOCATION", "/old.key", &[], true),
+            ("OTTLA_SET_BUCKET_KEY_LOCATION", "/old.key", &[bucket], false),
+            ("OTTLA_SET_BUCKET_KEY_LOCATION", "/old.key", &[bucket, "bucket.key.location=/new.key"], true),
+            ("OTTLA_SET_LISTEN", "127.0.0.1:1", &["listen=127.0.0.1:2"], true),
+            ("OTTLA_SET_LOG_RETENTION_DISK_PERCENT", "80", &[], false),
+            ("OTTLA_SET_NUM_PARTITIONS", "3", &[], false),
+            ("OTTLA_SET_DATA", "/data", &[], false),
+        ] {
+            let machine = Variables(&[(name, value)]);
+            let conversion = Conversion::load(&flags(set), None, &machine).unwrap();
+            let checked = conversion.check_variables(&conversion.file(&machine).unwrap(), &machine);
+            let place = checked.err().map(|it| it.place().to_string());
+            assert_eq!(place.as_deref(), is_refused.then_some(name), "{name}={value} with {set:?}");
+        }
+    }
+
+    #[test]
+    fn the_file_has_the_whole_path_of_a_new_key() {
+        let flags = flags(&["cluster.bucket=s3://b/cluster", "bucket.key.location=new.key"]);
+        let file = Conversion::load(&flags, None, &Variables(&[])).unwrap().file(&Variables(&[])).unwrap();
+        assert!(file.contains(path::absolute("new.key").unwrap().to_str().unwrap()), "{file}");
+    }
+
+    fn flags(set: &[&str]) -> Flags {
+        Flags {
+            config: Some("ottla.toml".into()),
+            cluster: Some("postgres://me@127.0.0.1/unused".into()),
+            set: set.iter().map(ToString::to_string).collect(),
+            ..Flags::default()
+        }
+    }
 
     #[test]
     fn a_url_loses_only_its_passwords() {

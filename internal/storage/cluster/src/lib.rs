@@ -72,7 +72,7 @@ pub use ottla_storage_objects::{S3, S3Error, S3Options, open_bucket};
 pub use postgres::{
     Blobs, Move, OffsetLimits, Postgres, PostgresUrlError, ServerFacts,
     activity::{ConnectionUse, HeldSnapshot, ServerActivity},
-    import::{Identity, ImportError},
+    import::{EarlierRun, Identity, ImportError},
 };
 pub use read::ClusterLog;
 pub use storage::{ClusterAppender, ClusterStorage};

@@ -2,7 +2,7 @@
 //!
 //! Each round reads the newest restore point, whose segments stay in the bucket.
 
-use std::{error::Error, fs, path::Path, sync::Arc};
+use std::{error::Error, fs, sync::Arc};
 
 use ottla_server::topic_server::Directory;
 use ottla_storage::{SystemClock, SystemRandom};
@@ -19,6 +19,7 @@ use super::{
     Result,
     copier::{Copier, Target},
     logs::Until,
+    old_broker::OldBroker,
     say,
 };
 use crate::progress::show_steps;
@@ -34,12 +35,13 @@ struct Round {
 }
 
 /// Brokers refuse the cluster afterwards, until the last run has finished.
-pub(super) fn copy_ahead(target: Target, dir: &Path, backup: Option<&Bucket>) -> Result {
+pub(super) fn copy_ahead(target: Target, old: &OldBroker<'_>) -> Result {
+    let backup = old.backup()?;
+    let mut import = target.begin()?;
     let Some(backup) = backup else {
         say("The broker has no continuous backup, so there is nothing to copy from while it runs.");
-        return Ok(());
+        return Ok(target.runtime().block_on(import.suspend(&old.stamp_text()))?);
     };
-    let mut import = target.begin()?;
     let mut previous_bytes = u64::MAX;
     let last = loop {
         let options = RestoreOptions::default();
@@ -50,11 +52,11 @@ pub(super) fn copy_ahead(target: Target, dir: &Path, backup: Option<&Bucket>) ->
         }
         previous_bytes = round.bytes;
     };
-    target.runtime().block_on(import.suspend())?;
+    target.runtime().block_on(import.suspend(&old.stamp_text()))?;
     last.damaged.map_or(Ok(()), |place| {
         Err(format!(
             "the backup is damaged in {place}. The last run can finish only if {} has these records on its own disk",
-            dir.display()
+            old.dir.display()
         )
         .into())
     })

@@ -8,7 +8,10 @@ use ottla_cli::{
 };
 use ottla_server::config::{Conversion, Machine};
 
-use super::{check_settings, check_stores, copier::Target, old_broker::OldBroker, say};
+use super::{
+    check_age, check_files, check_ids, check_settings, check_stores, copier::Target, old_broker::OldBroker,
+    say,
+};
 use crate::cluster::ServeError;
 
 const DIRECTORY_UNREADABLE: Fault = Fault {
@@ -25,8 +28,10 @@ pub(super) enum Verdict {
     Passed,
     /// The last run continues despite these problems, because clients wait for it. The copy itself refuses what it cannot do.
     HasProblems,
-    /// No run may go on.
-    Overlaps,
+    /// An earlier run has imported this state of the directory. A dry run has no such verdict.
+    Imported,
+    /// No run may go on, because it would harm the backup or lose records.
+    Refused,
 }
 
 pub(super) fn run(
@@ -36,37 +41,57 @@ pub(super) fn run(
     is_dry_run: bool,
 ) -> Result<Verdict, ServeError> {
     let overlap = check_stores::overlap(&conversion.single, &conversion.cluster);
-    let has_overlap = overlap.is_some();
+    let mut is_refused = overlap.is_some();
     let mut checks = vec![directory(old)];
     checks.extend(check_stores::backup(old));
+    let stamp = old.stamp_text();
     // The probe of a bucket writes objects, which must stay out of the backup.
-    checks.extend(match overlap {
-        Some(check) => vec![check],
-        None => check_stores::cluster(target, &conversion.cluster)?,
-    });
+    let (of_cluster, earlier) = match overlap {
+        Some(check) => (vec![check], None),
+        None => check_stores::cluster(target, &conversion.cluster, &stamp)?,
+    };
+    checks.extend(of_cluster);
+    if !old.is_running && old.rows.is_ok() {
+        let (check, is_older) = check_age::run(old, earlier.as_ref());
+        checks.push(check);
+        is_refused |= is_older;
+    }
+    if (old.is_running || is_dry_run) && old.rows.is_ok() {
+        checks.push(check_ids::run(old));
+    }
+    checks.extend(check_files::run(old.dir, &conversion.cluster, target));
     checks.push(check_settings::settings(conversion, old.rows.as_ref().ok()));
     let mut listeners = check_settings::listeners(&conversion.cluster);
     if conversion.cluster.place("listen").is_none() && !conversion.has_old_file {
         listeners.skip(&["the broker's own listeners are unknown without its --config FILE".into()]);
     }
     checks.push(listeners);
-    let file = conversion.has_old_file.then(|| conversion.file(&Machine)).transpose();
-    if let Err(error) = &file {
-        checks.push(Check::skipped("file", format!("cannot print the cluster's configuration: {error}")));
+    let file = conversion.file(&Machine);
+    match &file {
+        Ok(text) => checks.push(check_settings::variables(conversion, text)),
+        Err(error) => {
+            checks.push(Check::skipped("file", format!("cannot print the cluster's configuration: {error}")))
+        }
     }
     let report = Report::new(checks);
     eprint!("{}", report.render(Format::Table));
-    Ok(if has_overlap {
-        Verdict::Overlaps
-    } else if report.status() == Status::Problem || (is_dry_run && file.is_err()) {
+    // The file has secrets, and only the output of a dry run is meant to be saved.
+    let printed = (is_dry_run && conversion.has_old_file).then_some(file);
+    let has_problems = report.status() == Status::Problem || matches!(printed, Some(Err(_)));
+    let is_imported = !old.is_running && earlier.is_some_and(|it| it.has_finished(&stamp));
+    let verdict = if is_refused {
+        Verdict::Refused
+    } else if is_imported && !is_dry_run {
+        Verdict::Imported
+    } else if has_problems {
         Verdict::HasProblems
     } else {
-        // The file has secrets, and only the output of a dry run is meant to be saved.
-        if is_dry_run && let Ok(Some(text)) = file {
-            say(&format!("# --- ottla.toml for the cluster ---\n{text}# --- end of ottla.toml ---"));
-        }
         Verdict::Passed
-    })
+    };
+    if let (Verdict::Passed, Some(Ok(text))) = (verdict, printed) {
+        say(&format!("# --- ottla.toml for the cluster ---\n{text}# --- end of ottla.toml ---"));
+    }
+    Ok(verdict)
 }
 
 fn directory(old: &OldBroker<'_>) -> Check {

@@ -3,7 +3,7 @@
 use ottla_cli::doctor::{Check, Fault, Status};
 use ottla_server::{
     cluster_certificate::host_names,
-    config::{Config, Conversion, Listener, is_for_single_broker},
+    config::{Config, Conversion, Listener, Machine, is_for_single_broker},
     renewal::own_directory,
 };
 use ottla_storage::{SettingsOwner, TopicRow};
@@ -49,6 +49,14 @@ const NO_ADDRESS: Fault = Fault {
     why: "A broker of a cluster that listens on all addresses does not start without one.",
     fix: "Name the address that clients use today:",
 };
+const VARIABLE: Fault = Fault {
+    code: "variable-conflicts",
+    severity: Status::Problem,
+    what: "A variable does not fit the cluster.",
+    why: "The cluster's broker inherits it. It would refuse to start, or run with another setting than this command has checked.",
+    fix: "Remove it from the environment of the broker and of this command. If the old broker needs the setting, write it into the old \
+          configuration file.",
+};
 const FEW_HOSTS: Fault = Fault {
     code: "certificate-lacks-hosts",
     severity: Status::Warning,
@@ -88,6 +96,16 @@ pub(super) fn settings(conversion: &Conversion, rows: Option<&Rows>) -> Check {
         check.find(&FAILOVER, "bucket.failover", "it is on".into(), String::new());
     }
     check_topics(&mut check, conversion, rows.map_or(&[], |it| &it.topics));
+    check
+}
+
+/// Loads the cluster's configuration file together with the variables, as its broker will.
+pub(super) fn variables(conversion: &Conversion, file: &str) -> Check {
+    let mut check =
+        Check::new("variables", "read the cluster's configuration together with this command's variables");
+    if let Err(error) = conversion.check_variables(file, &Machine) {
+        check.find(&VARIABLE, &error.place().to_string(), error.fault().into(), String::new());
+    }
     check
 }
 

@@ -13,7 +13,7 @@ use ottla_storage_bucket::{
     Bucket, claims,
     cuts::{Chain, ChainError, Target as Moment, show_time},
 };
-use ottla_storage_cluster::{ImportError, JoinError, check_import, examine_bucket};
+use ottla_storage_cluster::{EarlierRun, ImportError, JoinError, check_import, examine_bucket};
 use ottla_storage_local::RealDisk;
 
 use super::{Result, copier::Target, old_broker::OldBroker};
@@ -78,14 +78,19 @@ pub(super) fn overlap(old: &Config, new: &Config) -> Option<Check> {
     Some(check)
 }
 
-/// Checks that the cluster is empty, and examines its database and its bucket as doctor does.
-pub(super) fn cluster(target: &Target, config: &Config) -> Result<Vec<Check>, ServeError> {
+/// Checks that the cluster is empty or has imported the directory with this stamp. Examines its database and its bucket as doctor does.
+pub(super) fn cluster(
+    target: &Target,
+    config: &Config,
+    stamp: &str,
+) -> Result<(Vec<Check>, Option<EarlierRun>), ServeError> {
     let reader = database(config, None)?;
     let random = SystemRandom::open().map_err(ServeError::System)?;
     Ok(target.runtime().block_on(async {
         let mut checks = Vec::new();
         let is_accepted = config.settings.cluster.accepts_unclean_failover;
-        let importable = check_import(&target.database, target.objects.clone(), &random, is_accepted).await;
+        let importable =
+            check_import(&target.database, target.objects.clone(), &random, is_accepted, stamp).await;
         // Doctor's check would only repeat a failure of the database, or miss the tables.
         if !matches!(importable, Err(ImportError::Cluster(JoinError::Database(_)))) {
             checks.push(check_database(&reader, config.settings.clone(), &mut None).await);
@@ -95,11 +100,11 @@ pub(super) fn cluster(target: &Target, config: &Config) -> Result<Vec<Check>, Se
             checks.push(check_bucket(url, facts, false, false, target.objects.is_encrypted()));
         }
         let mut check = Check::new("cluster", "looked for data and brokers in the new cluster");
-        if let Err(error) = importable {
+        if let Err(error) = &importable {
             check.find(&CLUSTER_REFUSED, &reader.to_string(), error.to_string(), String::new());
         }
         checks.push(check);
-        checks
+        (checks, importable.ok().flatten())
     }))
 }
 

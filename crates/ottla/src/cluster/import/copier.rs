@@ -1,6 +1,6 @@
 //! The last run of an import: copies the directory of the stopped broker, and opens the cluster to brokers.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{MQTT_STATE_TOPIC, acl_rows};
 use ottla_lean::SortedMap;
@@ -8,7 +8,7 @@ use ottla_network::runtime::RuntimeThread;
 use ottla_records::TimestampMs;
 use ottla_storage::{Clock, SystemClock, SystemRandom};
 use ottla_storage_bucket::{
-    Bucket, claims,
+    claims,
     restore::{Progress, reading_options},
 };
 use ottla_storage_cluster::{Identity, Import, Postgres, objects::Objects};
@@ -16,7 +16,7 @@ use ottla_storage_local::RealDisk;
 use ottla_storage_tools::offline::StoredData;
 use tokio::runtime::Handle;
 
-use super::{Result, counted, logs::Until, say, transactions::Transactions};
+use super::{Result, counted, logs::Until, old_broker::OldBroker, say, transactions::Transactions};
 use crate::{
     cluster::{Config, ServeError, bucket, database},
     progress::show_steps,
@@ -44,19 +44,22 @@ pub(super) struct Copier<'a> {
     pub(super) reported_at: Duration,
 }
 
-/// Prints a line for each topic. `backup` has the files that the directory lacks.
-pub(super) fn copy_stopped(target: Target, dir: &Path, backup: Option<&Bucket>) -> Result {
+/// Prints a line for each topic. The backup has the files that the directory lacks.
+pub(super) fn copy_stopped(target: Target, old: &OldBroker<'_>) -> Result {
+    let backup = old.backup()?;
     let progress = Progress::default();
-    let mut source = StoredData::open_with(dir, backup.map(|it| reading_options(it, &progress)))?;
+    let mut source = StoredData::open_with(old.dir, backup.map(|it| reading_options(it, &progress)))?;
     if let Some(backup) = backup.filter(|_| source.has_remote_files) {
         // Another backup has other records under the same keys.
-        claims::check(&RealDisk::new(false), dir, backup)?;
+        claims::check(&RealDisk::new(false), old.dir, backup)?;
     }
     if source.topics.iter().any(|topic| topic.name == MQTT_STATE_TOPIC) {
         source.settings.extend([ottla_server::home_note(target.node_id)]);
     }
     let mut import = target.begin()?;
-    let copied = show_steps(&progress, || Copier::new(&source, &mut import, target.runtime()).finish());
+    let copied = show_steps(&progress, || {
+        Copier::new(&source, &mut import, target.runtime()).finish(&old.stamp_text())
+    });
     Ok(copied.map_err(|error| {
         format!("{error}. The import is incomplete, and brokers refuse the cluster until you run it again")
     })?)
@@ -103,7 +106,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    fn finish(mut self) -> Result {
+    fn finish(mut self, stamp: &str) -> Result {
         let source = self.source;
         self.read_decisions()?;
         let partitions = self.prepare_logs()?;
@@ -130,7 +133,7 @@ impl<'a> Copier<'a> {
         self.copy_settings_and_security()?;
         let (cluster_id, decoy_secret) = (source.cluster_id.clone(), source.decoy_secret()?);
         let identity = Identity { cluster_id, decoy_secret, next_producer_id, epoch: source.epoch };
-        self.runtime.block_on(self.import.finish(identity))?;
+        self.runtime.block_on(self.import.finish(identity, stamp))?;
         say(match source.configured {
             Some(_) => {
                 "note: the cluster has the broker's retention. Give the brokers its other settings in their configuration"

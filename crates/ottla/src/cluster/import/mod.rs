@@ -3,7 +3,9 @@
 //! | module | job |
 //! |---|---|
 //! | `old_broker` | reads the single broker, and retires it |
-//! | `check`, `check_stores`, `check_settings` | find the problems of a move, and print the cluster's configuration |
+//! | `stamp` | tells the states of a data directory apart |
+//! | `check` | finds the problems of a move, and prints the cluster's configuration |
+//! | `check_age`, `check_files`, `check_ids`, `check_settings`, `check_stores` | are its parts |
 //! | `ahead` | copies logs from the backup, while the broker runs |
 //! | `copier` | the last run, which copies the stopped directory |
 //! | `topics`, `logs` | keep what earlier runs have copied, and add the rest |
@@ -11,11 +13,15 @@
 
 mod ahead;
 mod check;
+mod check_age;
+mod check_files;
+mod check_ids;
 mod check_settings;
 mod check_stores;
 mod copier;
 mod logs;
 mod old_broker;
+mod stamp;
 mod state;
 mod topics;
 mod transactions;
@@ -48,6 +54,7 @@ pub(super) fn run(flags: &Flags, dir: &Path, is_dry_run: bool) -> Result<ExitCod
     let old = OldBroker::find(dir, &conversion.single);
     let done = match check::run(&conversion, &old, &target, is_dry_run)? {
         Verdict::Passed if is_dry_run => Ok(()),
+        Verdict::Imported => finish_again(&old),
         Verdict::Passed if old.is_running => begin(target, &old),
         Verdict::Passed | Verdict::HasProblems if !is_dry_run && !old.is_running => finish(target, &old),
         _ => Err("the move has a problem, so nothing was copied".into()),
@@ -63,7 +70,7 @@ pub(super) fn run(flags: &Flags, dir: &Path, is_dry_run: bool) -> Result<ExitCod
 
 /// Always fails, because only the last run finishes the move.
 fn begin(target: Target, old: &OldBroker<'_>) -> Result {
-    ahead::copy_ahead(target, old.dir, old.backup()?)?;
+    ahead::copy_ahead(target, old)?;
     let dir = old.dir.display();
     Err(format!(
         "the move is not finished, because {dir} is in use. Stop its broker, and run this command again"
@@ -72,9 +79,14 @@ fn begin(target: Target, old: &OldBroker<'_>) -> Result {
 }
 
 fn finish(target: Target, old: &OldBroker<'_>) -> Result {
-    old.expect_newest()?;
     old.expect_no_successor()?;
-    copier::copy_stopped(target, old.dir, old.backup()?)?;
+    copier::copy_stopped(target, old)?;
+    old.retire()
+}
+
+/// The last run may have been interrupted between its commit and the marks.
+fn finish_again(old: &OldBroker<'_>) -> Result {
+    say(&format!("An earlier run has imported all of {}, so nothing was copied.", old.dir.display()));
     old.retire()
 }
 

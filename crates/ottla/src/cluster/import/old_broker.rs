@@ -13,19 +13,22 @@ use ottla_storage_files::{data_dir::DirLock, file_names::LOCK_FILE};
 use ottla_storage_local::{RealDisk, formats::state_file};
 use ottla_storage_state::ReadOnlyStateDb;
 
-use super::{Result, say};
+use super::{Result, say, stamp::Stamp};
 
 pub(super) struct OldBroker<'a> {
     pub(super) dir: &'a Path,
     pub(super) config: &'a Config,
     pub(super) is_running: bool,
     pub(super) rows: Result<Rows>,
+    /// `None` if the directory cannot be read.
+    pub(super) stamp: Option<Stamp>,
     /// `None` if there is no backup, or if this run can do without it.
     pub(super) backup: Result<Option<Bucket>>,
 }
 
 /// The rows of the state database that the check needs.
 pub(super) struct Rows {
+    pub(super) cluster_id: Option<String>,
     pub(super) topics: Vec<TopicRow>,
     pub(super) settings: BTreeMap<SettingsOwner, StoredSettings>,
     pub(super) has_remote_files: bool,
@@ -37,12 +40,28 @@ pub(super) fn known_backup(dir: &Path) -> Option<KnownBackup> {
     Some(KnownBackup { url, is_encrypted: was_encrypted(dir).ok()? })
 }
 
+/// Whether a broker uses a directory.
+pub(super) fn is_in_use(dir: &Path) -> bool {
+    matches!(File::open(dir.join(LOCK_FILE)).map(DirLock::share), Ok(Err(TryLockError::WouldBlock)))
+}
+
+pub(super) fn read_rows(dir: &Path) -> Result<Rows> {
+    let db = ReadOnlyStateDb::open(&state_file(dir)?)?;
+    let mut contents = db.contents()?;
+    contents.topics.retain(|topic| topic.state == TopicState::Live);
+    Ok(Rows {
+        cluster_id: contents.cluster_id,
+        topics: contents.topics,
+        settings: db.settings()?,
+        has_remote_files: !db.remote_files()?.is_empty(),
+    })
+}
+
 impl<'a> OldBroker<'a> {
     pub(super) fn find(dir: &'a Path, config: &'a Config) -> Self {
-        let lock = File::open(dir.join(LOCK_FILE)).map(DirLock::share);
-        let is_running = matches!(lock, Ok(Err(TryLockError::WouldBlock)));
-        drop(lock);
+        let is_running = is_in_use(dir);
         let rows = read_rows(dir);
+        let stamp = rows.as_ref().ok().and_then(|rows| Stamp::read(dir, rows.cluster_id.clone()));
         let has_remote_files = rows.as_ref().is_ok_and(|it| it.has_remote_files);
         let bucket = &config.settings.bucket;
         let backup = if bucket.url.is_some() && (is_running || has_remote_files || bucket.fails_over) {
@@ -50,34 +69,16 @@ impl<'a> OldBroker<'a> {
         } else {
             Ok(None)
         };
-        Self { dir, config, is_running, rows, backup }
+        Self { dir, config, is_running, rows, stamp, backup }
+    }
+
+    /// The stamp as the cluster stores it. It is empty if it is unknown.
+    pub(super) fn stamp_text(&self) -> String {
+        self.stamp.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 
     pub(super) fn backup(&self) -> Result<Option<&Bucket>> {
         Ok(self.backup.as_ref().map_err(ToString::to_string)?.as_ref())
-    }
-
-    /// Fails if the backup shows that the directory is not the broker's last state. It succeeds if the backup cannot show that.
-    pub(super) fn expect_newest(&self) -> Result {
-        use claims::ClaimError::{Behind, Cloned, InUse, Replaced};
-        let dir = self.dir.display();
-        let why = match ottla_server::bucket::connect(self.config) {
-            Ok(None) => return Ok(()),
-            Ok(Some(backup)) => match claims::check_newest(&RealDisk::new(false), self.dir, &backup) {
-                Ok(()) => return Ok(()),
-                Err(error @ (Behind { .. } | Cloned { .. } | InUse { .. } | Replaced { .. })) => {
-                    return Err(format!(
-                        "{dir} may be an older copy, so nothing was copied. Name the directory that the broker has used last. \
-                         The comparison with the backup says: {error}"
-                    )
-                    .into());
-                }
-                Err(error) => error.to_string(),
-            },
-            Err(error) => error.to_string(),
-        };
-        eprintln!("warning: the backup cannot confirm that {dir} has the broker's last state: {why}");
-        Ok(())
     }
 
     /// Fails if another machine has taken the backup over. It would have records that the directory lacks.
@@ -118,11 +119,4 @@ impl<'a> OldBroker<'a> {
         }
         Ok(())
     }
-}
-
-fn read_rows(dir: &Path) -> Result<Rows> {
-    let db = ReadOnlyStateDb::open(&state_file(dir)?)?;
-    let mut topics = db.contents()?.topics;
-    topics.retain(|topic| topic.state == TopicState::Live);
-    Ok(Rows { topics, settings: db.settings()?, has_remote_files: !db.remote_files()?.is_empty() })
 }

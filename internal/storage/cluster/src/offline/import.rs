@@ -84,6 +84,8 @@ pub struct ImportedLog {
 impl Import {
     /// The node id for the [`Postgres`] of an import. No broker has it.
     pub const NODE_ID: i32 = NODE_ID;
+    /// The longest id or name that the constraints `id_length` of the tables allow.
+    pub const ID_BYTES_MAX: usize = 2048;
 
     /// Closes the cluster to brokers, and removes all that earlier runs have left, except topics and their logs.
     pub async fn begin(
@@ -219,10 +221,10 @@ impl Import {
         Ok(self.database.note_copies(&mem::take(&mut self.notes)).await?)
     }
 
-    /// Ends a run that is not the last one. The cluster stays closed to brokers.
-    pub async fn suspend(mut self) -> Result<(), ImportError> {
+    /// Ends a run that is not the last one. The cluster stays closed to brokers. The next check gets `source` back.
+    pub async fn suspend(mut self, source: &str) -> Result<(), ImportError> {
         self.save_progress().await?;
-        Ok(self.database.suspend_import(self.next_object.incarnation).await?)
+        Ok(self.database.suspend_import(self.next_object.incarnation, source).await?)
     }
 
     /// Stores the rest of a log, and the state that its first owner needs.
@@ -245,11 +247,11 @@ impl Import {
         .await
     }
 
-    /// Waits for all work, and opens the cluster to brokers.
-    pub async fn finish(&mut self, identity: Identity) -> Result<(), ImportError> {
+    /// Waits for all work, and opens the cluster to brokers. The next check gets `source` back.
+    pub async fn finish(&mut self, identity: Identity, source: &str) -> Result<(), ImportError> {
         self.await_all().await?;
         let identity = Identity { epoch: identity.epoch.max(self.epoch), ..identity };
-        Ok(self.database.finish_import(self.next_object.incarnation, identity).await?)
+        Ok(self.database.finish_import(self.next_object.incarnation, identity, source).await?)
     }
 
     async fn write_segment(&mut self, log: &mut ImportedLog) -> Result<(), ImportError> {

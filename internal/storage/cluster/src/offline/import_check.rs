@@ -9,26 +9,32 @@ use crate::{
     membership::{JoinError, TOKEN_KEY, check_bucket, check_standby},
     meta::{Database, Fact, Meta},
     objects::{IncarnationId, Objects},
-    postgres::{Postgres, import::ImportError},
+    postgres::{
+        Postgres,
+        import::{EarlierRun, ImportError},
+    },
 };
 
 const LOADING_BYTES: usize = 64 << 10;
 const ATTEMPTS: usize = 2;
 
-/// Checks that the cluster is empty, and that the bucket can be its own. It creates missing tables, but does not tie the
-/// database to the bucket. So the operator can still choose another one.
+/// Checks that the cluster is empty or [has imported](EarlierRun::has_finished) `source`, and that the bucket can be its own.
+///
+/// It creates missing tables, but does not tie the database to the bucket. So the operator can still choose another one.
 pub async fn check_import(
     database: &Postgres,
     objects: Arc<dyn Objects>,
     random: &dyn Random,
     accepts_unclean_failover: bool,
-) -> Result<(), ImportError> {
-    database.expect_importable().await?;
+    source: &str,
+) -> Result<Option<EarlierRun>, ImportError> {
+    let earlier = database.expect_importable(source).await?;
     let meta = database.connect(IncarnationId(0)).await?;
     if !accepts_unclean_failover {
         check_standby(database, &*meta).await?;
     }
-    Ok(compare_tokens(&Bucket::new(objects, LOADING_BYTES), random, &*meta).await?)
+    compare_tokens(&Bucket::new(objects, LOADING_BYTES), random, &*meta).await?;
+    Ok(earlier)
 }
 
 async fn compare_tokens(bucket: &Bucket, random: &dyn Random, meta: &dyn Meta) -> Result<(), JoinError> {

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::{
     Postgres,
-    connection::{Sql, bytea, column, durably, sql},
+    connection::{Columns, Sql, bytea, column, durably, sql},
     logs::log,
     session::{Session, too_slow},
 };
@@ -28,11 +28,24 @@ const BEGIN_MAX: Duration = Duration::from_secs(600);
 const REFUSED: &str = "OT002";
 
 impl Postgres {
-    /// Fails if [`begin_import`](Self::begin_import) would refuse the cluster.
-    pub(crate) async fn expect_importable(&self) -> Result<(), ImportError> {
+    /// The files with passwords and certificates that a login reads.
+    pub fn files(&self) -> Vec<String> {
+        self.0.target.files().cloned().collect()
+    }
+
+    /// Fails if [`begin_import`](Self::begin_import) would refuse the cluster, unless a run has finished importing `source`.
+    pub(crate) async fn expect_importable(&self, source: &str) -> Result<Option<EarlierRun>, ImportError> {
         let session = self.open_first_primary(IncarnationId(0)).await?;
-        run_block(&session, &format!("DO $$ DECLARE other int; content text; BEGIN {} END $$", refusals()))
-            .await
+        let query = sql!(
+            "SELECT value, NOT EXISTS (SELECT FROM fact WHERE name = 'import') FROM fact WHERE name = 'source_of_import'"
+        );
+        let rows = session.read(query).await?;
+        let earlier = rows.first().map(|row| EarlierRun { source: row.text(0), is_finished: row.get(1) });
+        if !earlier.as_ref().is_some_and(|it| it.has_finished(source)) {
+            let block = format!("DO $$ DECLARE other int; content text; BEGIN {} END $$", refusals());
+            run_block(&session, &block).await?;
+        }
+        Ok(earlier)
     }
 
     /// Makes this incarnation the only one, if the cluster is empty or has an unfinished import. The stores then use it.
@@ -117,8 +130,12 @@ impl Postgres {
     }
 
     /// Ends the incarnation, so that the next run need not wait until Postgres notices the closed connections.
-    pub(crate) async fn suspend_import(&self, incarnation: IncarnationId) -> Result<(), StateStoreError> {
-        self.change(vec![end_incarnation(incarnation)]).await
+    pub(crate) async fn suspend_import(
+        &self,
+        incarnation: IncarnationId,
+        source: &str,
+    ) -> Result<(), StateStoreError> {
+        self.change(vec![note_source(source), end_incarnation(incarnation)]).await
     }
 
     /// Stores the identity, ends the incarnation, and admits brokers.
@@ -126,6 +143,7 @@ impl Postgres {
         &self,
         incarnation: IncarnationId,
         identity: Identity,
+        source: &str,
     ) -> Result<(), StateStoreError> {
         let Identity { cluster_id, decoy_secret, next_producer_id, epoch } = identity;
         self.change(vec![
@@ -140,10 +158,18 @@ impl Postgres {
             sql!("UPDATE counter SET value = greatest(value, $1) WHERE name = 'producer_ids'", next_producer_id),
             // The first claim of a shard adds one.
             sql!("UPDATE shard SET epoch = greatest(epoch, $1)", epoch.0),
+            note_source(source),
             end_incarnation(incarnation),
         ])
         .await
     }
+}
+
+fn note_source(source: &str) -> Sql {
+    sql!(
+        "INSERT INTO fact VALUES ('source_of_import', $1) ON CONFLICT (name) DO UPDATE SET value = $1",
+        bytea(source)
+    )
 }
 
 fn end_incarnation(incarnation: IncarnationId) -> Sql {
@@ -211,6 +237,22 @@ impl From<Lost> for ImportError {
 impl From<StateStoreError> for ImportError {
     fn from(error: StateStoreError) -> Self {
         Lost(error.to_string().into()).into()
+    }
+}
+
+/// The latest run that was not interrupted.
+#[derive(Clone, Debug)]
+pub struct EarlierRun {
+    /// The text with which that run has described the state of its data directory.
+    pub source: String,
+    /// Whether the cluster is open to brokers.
+    pub is_finished: bool,
+}
+
+impl EarlierRun {
+    /// Whether the import of this state is complete. An empty text stands for an unknown state.
+    pub fn has_finished(&self, source: &str) -> bool {
+        self.is_finished && !source.is_empty() && self.source == source
     }
 }
 

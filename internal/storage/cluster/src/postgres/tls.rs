@@ -83,6 +83,12 @@ impl Tls {
         Ok(tls)
     }
 
+    pub(super) fn files(&self) -> impl Iterator<Item = &String> {
+        let authorities = if let Trust::File { path, .. } = &self.trust { Some(path) } else { None };
+        let key = self.certificate_file.as_ref().and(self.key_file.as_ref());
+        authorities.into_iter().chain(&self.certificate_file).chain(key)
+    }
+
     /// Reads the files again, because certificates rotate.
     pub(super) fn connector(&self) -> Result<MakeRustlsConnect, String> {
         let verifier: Arc<dyn ServerCertVerifier> = match &self.trust {

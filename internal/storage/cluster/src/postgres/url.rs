@@ -145,6 +145,10 @@ impl Target {
         })
     }
 
+    pub(super) fn files(&self) -> impl Iterator<Item = &String> {
+        self.password_file.iter().chain(self.tls.files())
+    }
+
     /// The number of hosts.
     pub(super) fn hosts(&self) -> usize {
         self.servers.len()
