@@ -13,6 +13,7 @@ from launcher import Process, free_address, until
 
 WORK, LOGS = Path(os.environ["WORK"]), Path(os.environ["LOGS"])
 CLUSTER = ["--cluster", os.environ["DATABASE"], "--bucket", "s3://ottla/cluster"]
+PASSWORD = {"PGPASSWORD": urlsplit(os.environ["DATABASE"]).password or ""}
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -41,7 +42,7 @@ class Server:
 
     def run_import(self, log_name: str, code: int, *flags: str) -> str:
         command = [os.environ["OTTLA"], "cluster", "import", str(self.data), "--config", str(self.config), *CLUSTER, *flags]
-        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=os.environ | PASSWORD)
         (LOGS / f"{log_name}.log").write_text(done.stdout)
         assert done.returncode == code, f"the import ended with {done.returncode}: {done.stdout[-2000:]}"
         return done.stdout
@@ -61,5 +62,4 @@ def start_cluster(import_output: str) -> list[Process]:
         address = free_address()
         commands.append([*command, f"--node-id={node}", f"--listen={address}", f"--advertise={address}", f"--mqtt={free_address()}",
                          "--set=http.listen=off"])
-    variables = {"PGPASSWORD": urlsplit(os.environ["DATABASE"]).password or ""}
-    return [Process(LOGS / f"broker-{node}.log", it, variables) for node, it in enumerate(commands)]
+    return [Process(LOGS / f"broker-{node}.log", it, PASSWORD) for node, it in enumerate(commands)]

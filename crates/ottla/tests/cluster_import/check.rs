@@ -95,7 +95,7 @@ fn the_server_of_init_moves_with_the_printed_configuration() {
             .get_envs()
             .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))),
     );
-    let _first = Ottla::spawn(dir.path(), first.envs(variables).env("PGPASSWORD", PostgresServer::PASSWORD));
+    let _first = Ottla::spawn(dir.path(), first.envs(variables));
     // The old file works too. The broker would refuse to start without a new certificate.
     let further = ["--config=ottla.toml", NO_HTTP, "--node-id=8", "--advertise=SASL_SSL://127.0.0.2:1"];
     let _further = Ottla::spawn(dir.path(), site.aim(&mut command(dir.path(), &further)));

@@ -52,17 +52,23 @@ fn a_broker_refuses_a_new_data_directory_inside_a_moved_one() {
 
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-fn the_check_finds_a_variable_that_a_cluster_refuses() {
+fn the_check_finds_a_variable_that_a_cluster_refuses_or_lacks() {
     let (site, dir) = (Site::new(), dir());
     let _broker = start(dir.path());
+    fs::write(dir.path().join("ottla.toml"), "").unwrap();
     let mut import = binary();
-    site.aim(import.args(["cluster", "import", "ottla-data", "--dry-run"]).current_dir(&dir));
+    site.aim(
+        import
+            .args(["cluster", "import", "ottla-data", "--config=ottla.toml", "--dry-run"])
+            .current_dir(&dir),
+    );
     assert!(import.output().unwrap().status.success());
-    let output = import.env("OTTLA_SET_RESTORE_FROM_SNAPSHOT", "true").output().unwrap();
+    let output =
+        import.env("OTTLA_SET_RESTORE_FROM_SNAPSHOT", "true").env_remove("PGPASSWORD").output().unwrap();
     assert_eq!(output.status.code(), Some(4));
     expect_all(
         &String::from_utf8(output.stderr).unwrap(),
-        &["does not fit", "OTTLA_SET_RESTORE_FROM_SNAPSHOT"],
+        &["does not fit", "lack the database's password", "OTTLA_SET_RESTORE_FROM_SNAPSHOT"],
     );
 }
 

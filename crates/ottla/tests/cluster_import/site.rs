@@ -87,7 +87,8 @@ impl Site {
     /// Adds the database and the bucket to a command.
     pub fn aim<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         let url = self.postgres.url(&self.database);
-        command.args(["--cluster", &url, "--bucket", &self.bucket]).env_clear().envs(S3.variables())
+        command.args(["--cluster", &url, "--bucket", &self.bucket]).env_clear();
+        command.envs(S3.variables()).env("PGPASSWORD", PostgresServer::PASSWORD)
     }
 }
 

@@ -95,6 +95,16 @@ impl Conversion {
         Ok(text)
     }
 
+    /// Whether the [`file`](Self::file) leaves out the database's password, and no variable replaces it.
+    pub fn lacks_password(&self, machine: &impl Host) -> bool {
+        let url = cluster::database_url(&self.cluster.settings).unwrap_or_default();
+        let is_set =
+            |wanted| machine.variables().iter().any(|(name, value)| name == wanted && !value.is_empty());
+        without_passwords(&url) != url
+            && !matches!(self.cluster.place(DATABASE), Some(Place::Variable(_)))
+            && !["PGPASSWORD", "PGPASSFILE"].into_iter().any(is_set)
+    }
+
     /// Fails if the variables keep a broker from starting with this [`file`](Self::file), or override a value from a flag.
     pub fn check_variables(&self, file: &str, machine: &impl Host) -> Result<(), ConfigError> {
         let args = Flags { config: Some(NEW_FILE.into()), ..Flags::default() };
@@ -268,6 +278,23 @@ mod tests {
             let checked = conversion.check_variables(&conversion.file(&machine).unwrap(), &machine);
             let place = checked.err().map(|it| it.place().to_string());
             assert_eq!(place.as_deref(), is_refused.then_some(name), "{name}={value} with {set:?}");
+        }
+    }
+
+    #[test]
+    fn a_password_in_the_url_needs_a_variable_too() {
+        for (url, variables, lacks) in [
+            ("postgres://me:secret@127.0.0.1/unused", &[][..], true),
+            ("postgres://me:secret@127.0.0.1/unused", &[("PGPASSWORD", "secret")], false),
+            ("postgres://me@127.0.0.1/unused", &[], false),
+        ] {
+            let flags = Flags { cluster: Some(url.into()), ..flags(&[]) };
+            let machine = Variables(variables);
+            assert_eq!(
+                Conversion::load(&flags, None, &machine).unwrap().lacks_password(&machine),
+                lacks,
+                "{url}"
+            );
         }
     }
 

@@ -66,17 +66,18 @@ pub(super) fn run(
         listeners.skip(&["the broker's own listeners are unknown without its --config FILE".into()]);
     }
     checks.push(listeners);
+    // The file has secrets, and only the output of a dry run is meant to be saved.
+    let is_printed = is_dry_run && conversion.has_old_file;
     let file = conversion.file(&Machine);
     match &file {
-        Ok(text) => checks.push(check_settings::variables(conversion, text)),
+        Ok(text) => checks.push(check_settings::variables(conversion, text, is_printed)),
         Err(error) => {
             checks.push(Check::skipped("file", format!("cannot print the cluster's configuration: {error}")))
         }
     }
     let report = Report::new(checks);
     eprint!("{}", report.render(Format::Table));
-    // The file has secrets, and only the output of a dry run is meant to be saved.
-    let printed = (is_dry_run && conversion.has_old_file).then_some(file);
+    let printed = is_printed.then_some(file);
     let has_problems = report.status() == Status::Problem || matches!(printed, Some(Err(_)));
     let is_imported = !old.is_running && earlier.is_some_and(|it| it.has_finished(&stamp));
     let verdict = if is_refused {

@@ -57,6 +57,13 @@ const VARIABLE: Fault = Fault {
     fix: "Remove it from the environment of the broker and of this command. If the old broker needs the setting, write it into the old \
           configuration file.",
 };
+const NO_PASSWORD: Fault = Fault {
+    code: "password-missing",
+    severity: Status::Problem,
+    what: "The cluster's broker would lack the database's password.",
+    why: "The printed configuration leaves it out of the URL.",
+    fix: "Add PGPASSWORD to the environment of the broker and of this command.",
+};
 const FEW_HOSTS: Fault = Fault {
     code: "certificate-lacks-hosts",
     severity: Status::Warning,
@@ -100,11 +107,14 @@ pub(super) fn settings(conversion: &Conversion, rows: Option<&Rows>) -> Check {
 }
 
 /// Loads the cluster's configuration file together with the variables, as its broker will.
-pub(super) fn variables(conversion: &Conversion, file: &str) -> Check {
+pub(super) fn variables(conversion: &Conversion, file: &str, is_printed: bool) -> Check {
     let mut check =
         Check::new("variables", "read the cluster's configuration together with this command's variables");
     if let Err(error) = conversion.check_variables(file, &Machine) {
         check.find(&VARIABLE, &error.place().to_string(), error.fault().into(), String::new());
+    }
+    if is_printed && conversion.lacks_password(&Machine) {
+        check.find(&NO_PASSWORD, "PGPASSWORD", "it is not set".into(), String::new());
     }
     check
 }

@@ -28,12 +28,16 @@ pub async fn check_import(
     accepts_unclean_failover: bool,
     source: &str,
 ) -> Result<Option<EarlierRun>, ImportError> {
+    let bucket = Bucket::new(objects, LOADING_BYTES);
+    if bucket.is_database() {
+        database.expect_one_primary().await?;
+    }
     let earlier = database.expect_importable(source).await?;
     let meta = database.connect(IncarnationId(0)).await?;
     if !accepts_unclean_failover {
         check_standby(database, &*meta).await?;
     }
-    compare_tokens(&Bucket::new(objects, LOADING_BYTES), random, &*meta).await?;
+    compare_tokens(&bucket, random, &*meta).await?;
     Ok(earlier)
 }
 
