@@ -6,6 +6,7 @@ use ottla_protocol::{
     ErrorCode,
     messages::{
         add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic},
+        delete_topics::DeleteTopicsRequest,
         fetch::{FetchPartition, FetchRequest, FetchTopic},
     },
 };
@@ -130,44 +131,77 @@ fn a_producer_that_is_ahead_of_a_disk_snapshot_cannot_commit() {
 }
 
 #[test]
-fn after_a_restart_a_producer_continues_its_sequence_in_a_new_topic() {
+fn after_a_restart_a_producer_continues_its_sequence_only_in_a_topic_that_was_created_again() {
     let dir = dir();
-    let (broker, _, producer) = bank(dir.path());
-    broker.stop(Signal::TERM);
-    let (_broker, mut client) = start(dir.path(), "ottla-data");
+    let dir = dir.path();
+    let replace = |client: &mut TestClient, topic: &'static str| {
+        let request =
+            DeleteTopicsRequest { topic_names: vec![topic.into()], timeout_ms: 60_000, ..Default::default() };
+        assert_eq!(client.call(4, &request).responses[0].error_code, ErrorCode::NONE);
+        create(client, topic);
+    };
+    let (broker, mut client, producer) = bank(dir);
+    replace(&mut client, "debits");
+    broker.kill();
+    let (_broker, mut client) = start(dir, "ottla-data");
+    replace(&mut client, "credits");
+    // A snapshot would lack this topic.
     create(&mut client, "refunds");
-    add(&mut client, "refunds", producer);
-    assert_eq!(send_in(ADDED, &mut client, "refunds", producer, 5), ErrorCode::NONE);
-    assert_eq!(commit(&mut client, producer), ErrorCode::NONE);
+    let answers = ["debits", "credits", "refunds"].map(|topic| {
+        add(&mut client, topic, producer);
+        send_in(ADDED, &mut client, topic, producer, 5)
+    });
+    assert_eq!(answers, [ErrorCode::NONE, ErrorCode::NONE, ErrorCode::INVALID_PRODUCER_EPOCH]);
 }
 
 #[test]
-fn a_consumer_that_is_ahead_of_a_disk_snapshot_makes_the_groups_join_again() {
+fn after_a_restart_an_open_transaction_continues_in_a_partition_that_may_have_forgotten_its_producer() {
+    let dir = dir();
+    let (broker, mut client, producer) = bank(dir.path());
+    add(&mut client, "debits", producer);
+    assert_eq!(send_in(ADDED, &mut client, "debits", producer, 0), ErrorCode::NONE);
+    broker.stop(Signal::TERM);
+    let broker = Ottla::start(dir.path(), &["--set=producer.id.expiration.ms=1"]);
+    let client = &mut broker.client();
+    add(client, "credits", producer);
+    assert_eq!(
+        [send_in(ADDED, client, "credits", producer, 5), commit(client, producer)],
+        [ErrorCode::NONE; 2]
+    );
+}
+
+#[test]
+fn a_consumer_that_is_ahead_of_a_disk_snapshot_makes_only_its_groups_join_again() {
     let dir = dir();
     let dir = dir.path();
-    let fetch = |client: &mut TestClient, fetch_offset| {
-        let partitions = vec![FetchPartition { fetch_offset, ..FetchPartition::default() }];
-        let topics = vec![FetchTopic { topic: "t".into(), partitions, ..FetchTopic::default() }];
-        client.call(10, &FetchRequest { topics, ..FetchRequest::default() }).responses[0].partitions[0]
-            .error_code
+    let fetch_ahead = |client: &mut TestClient, topic: &'static str| {
+        let partitions = vec![FetchPartition { fetch_offset: 5, ..FetchPartition::default() }];
+        let topics = vec![FetchTopic { topic: topic.into(), partitions, ..FetchTopic::default() }];
+        let answer = client.call(10, &FetchRequest { topics, ..FetchRequest::default() });
+        assert_eq!(answer.responses[0].partitions[0].error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
     };
     let (broker, mut client) = start(dir, "ottla-data");
-    create(&mut client, "t");
+    ["t", "other"].into_iter().for_each(|topic| create(&mut client, topic));
     check_produced(&mut client, "t", &["kept"], 0);
     let members = GROUPS.map(|group| Member::join(&mut client, group));
-    assert_eq!(fetch(&mut client, 5), ErrorCode::OFFSET_OUT_OF_RANGE);
+    fetch_ahead(&mut client, "t");
     broker.kill();
 
-    let (_broker, mut client) = start(dir, "ottla-data");
+    let (broker, mut client) = start(dir, "ottla-data");
     let client = &mut client;
-    assert_eq!(fetch(client, 1), ErrorCode::NONE);
+    fetch_ahead(&mut broker.client().named("stranger"), "t");
     assert_eq!(members.each_ref().map(|it| it.heartbeat(client)), [ErrorCode::NONE; 3]);
-    assert_eq!(fetch(client, 5), ErrorCode::OFFSET_OUT_OF_RANGE);
+    // The broker can read the subscription only of the last group.
+    fetch_ahead(client, "other");
+    assert_eq!(members[2].heartbeat(client), ErrorCode::NONE);
+    fetch_ahead(client, "t");
     assert_eq!(members.each_ref().map(|it| it.commit(client, 5)), [ErrorCode::UNKNOWN_MEMBER_ID; 3]);
     // That happens only once.
     let members = GROUPS.map(|group| Member::join(client, group));
-    assert_eq!(fetch(client, 5), ErrorCode::OFFSET_OUT_OF_RANGE);
+    fetch_ahead(client, "t");
     assert_eq!(members.each_ref().map(|it| it.commit(client, 1)), [ErrorCode::NONE; 3]);
+    broker.stop(Signal::TERM);
+    assert_eq!(fs::read_to_string(dir.join("log")).unwrap().matches("must join again").count(), 3);
 }
 
 #[test]

@@ -113,8 +113,6 @@ impl Broker {
         // Open logs apply their retention, so a start with invalid permissions must end before this.
         let log = Arc::new(OffsetsLog::new(&env));
         catalog.open(open_topics(&*env.storage, &settings, &log).await?);
-        let last_log = catalog.topics().all().flat_map(|it| &it.partitions).map(|log| log.id().0).max();
-        env.last_log_at_start.get_or_init(|| LogId(last_log.unwrap_or(0)));
         // The markers of aborted transactions must follow the gaps.
         open_gaps(&env, &catalog.topics(), restore).await?;
         let transactions = Arc::new(Transactions::load(&env, catalog.clone()).await?);
@@ -424,7 +422,6 @@ async fn open_env(
     };
     let env = Env {
         started_at: time.now_for_numbers(),
-        last_log_at_start: Default::default(),
         memory: Budget::new(settings.memory.responses).with_headroom(settings.memory.responses_headroom),
         headroom: Headroom::default(),
         metrics: Metrics::default(),

@@ -2,11 +2,11 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, OnceLock, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 
 use ottla_budget::{Budget, Headroom, RAISE_BUDGET};
-use ottla_records::{LogId, TimestampMs};
+use ottla_records::TimestampMs;
 use ottla_storage::{
     BackupStatus, Clock, DamageReport, Random, SortingMetrics, StateStoreError, Storage, StorageMetrics,
     TimeJudge, conditions::Conditions,
@@ -24,8 +24,6 @@ pub struct Env {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: Arc<TimeJudge>,
     pub(crate) started_at: TimestampMs,
-    /// The highest id of a log that the start has found. Later logs get higher ids.
-    pub(crate) last_log_at_start: OnceLock<LogId>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) live_settings: Arc<LiveSettings>,
     pub(crate) ownership: Arc<Ownership>,
@@ -59,11 +57,6 @@ pub async fn store_note(env: &Env, name: &str, text: String) -> Result<(), State
 }
 
 impl Env {
-    /// Whether the start has found this log. Only such a log can come from a snapshot.
-    pub(crate) fn had_at_start(&self, log: LogId) -> bool {
-        self.last_log_at_start.get().is_some_and(|last| log.0 <= last.0)
-    }
-
     /// Brings the next review of the groups forward, if a disk limit depends on it.
     pub(crate) fn renew_disk_holds(&self) {
         if self.settings().retention_disk_percent.is_some() {

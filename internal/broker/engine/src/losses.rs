@@ -152,9 +152,13 @@ pub(crate) async fn has_unread(
     count.records > 0 || count.is_partial
 }
 
-/// Records the unread records of topics that are about to be deleted. This comes first, so that a crash cannot hide the loss.
+/// Records the names and the unread records of topics that are about to be deleted. This comes first, so that a crash hides neither.
 #[boxed]
 pub(crate) async fn record_deletion(env: &Env, doomed: &[Arc<Topic>]) {
+    if env.ownership.owns_all_shards() {
+        let now = env.clock.wall().0;
+        doomed.iter().for_each(|it| env.notebook.change(Change::DeletedName(it.name.to_string(), now)));
+    }
     if let Err(error) = count_in_doomed(env, doomed).await {
         env.failures.failed("counting the unread records of a deleted topic", &error);
     }

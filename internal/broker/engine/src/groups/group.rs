@@ -50,6 +50,8 @@ pub(super) struct Group {
     pub(super) row: Option<GroupRow>,
     /// Whether the state machine has a row in the database.
     pub(super) is_stored: bool,
+    /// Set if the start has found it with members, until they are [made to join again](super::rejoining).
+    pub(super) is_inherited: bool,
     pub(super) interests: Interests,
     /// The newest log of any topic when the last member joined.
     pub(super) newest_log: LogId,
@@ -70,6 +72,7 @@ impl Group {
             machine,
             row: None,
             is_stored,
+            is_inherited: false,
             interests: Interests::default(),
             newest_log: LogId(0),
             settings_version: 0,

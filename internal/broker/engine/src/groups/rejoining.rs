@@ -1,4 +1,4 @@
-//! Makes consumers join their groups again if one of them is ahead of the broker's data.
+//! Makes the members of a group join again if one of them is ahead of the broker's data.
 //!
 //! The data may then be a snapshot that the start has not recognised. Some clients would move to the end of the log, and skip
 //! the records that were written since. Without their membership they cannot commit that, and they fetch their offsets again.
@@ -8,35 +8,50 @@ use ottla_coordinator::{
     classic::{Answer, Leaving},
 };
 use ottla_lean::boxed;
-use ottla_records::LogId;
 
 use super::{classic_group::remove_members, error::GroupError, group::Group, handle::Groups, step::Step};
+use crate::{Topic, fetch_positions::Fetcher, notices::quoted};
 
 /// For this long after a start, a position beyond the end of a log may come from the original of a snapshot.
 const AFTER_START_MS: i64 = 600_000;
 
 impl Groups {
-    /// Call it before a consumer learns that its position is beyond the end of a log. It acts at most once after each restart of
-    /// a single broker, and leaves share groups alone.
+    /// Call it before a client learns that its position is beyond the end of a partition of this topic. It affects only the groups
+    /// in which that client reads the topic, each at most once after the restart of a single broker.
     #[boxed]
-    pub async fn note_fetch_beyond_end(&self, log: LogId) {
+    pub async fn note_fetch_beyond_end(&self, fetcher: Fetcher, topic: &Topic) {
         let env = &self.parts().env;
-        let has_restarted = env.ownership.owns_all_shards() && env.ownership.leader_epoch().0 > 0;
-        if !has_restarted || !env.had_at_start(log) || env.time.millis_since(env.started_at) > AFTER_START_MS
+        let is_recent = |time| env.time.millis_since(time) <= AFTER_START_MS;
+        // The position may belong to the previous topic of this name.
+        let is_replaced = env.notebook.pages().last_deletion(&topic.name).is_some_and(is_recent);
+        if env.ownership.owns_all_shards()
+            && is_recent(env.started_at)
+            && !is_replaced
+            && let Err(error) = self.make_groups_of_client_rejoin(fetcher, topic).await
         {
-            return;
-        }
-        if let Err(error) = self.table().rejoined.get_or_try_init(|| self.remove_all_members()).await {
-            env.failures.failed("removing the members of groups", &error);
+            env.failures.failed("removing the members of a group", &error);
         }
     }
 
-    async fn remove_all_members(&self) -> Result<(), GroupError> {
+    async fn make_groups_of_client_rejoin(&self, fetcher: Fetcher, topic: &Topic) -> Result<(), GroupError> {
+        let may_be_ahead = move |group: &Group| group.is_inherited && group.machine.has_client(fetcher);
         for group in self.in_memory().await?.into_iter().filter(|it| it.members > 0) {
-            self.ask_classic(&group.id, |group, step, token| {
-                let members = group.machine.describe(&step.topics()).into_committers();
-                let reason = "a consumer is ahead of its partition; was the data directory restored?";
-                make_rejoin(group, step, token, &members, reason)
+            if !self.run_short(&group.id, move |group, _| Ok(may_be_ahead(group))).await? {
+                continue;
+            }
+            let topic = topic.name.clone();
+            self.ask_classic(&group.id, move |group, step, token| {
+                let mut members = Vec::new();
+                if may_be_ahead(group) && group.machine.subscription(&step.context.settings).may_have(&topic) {
+                    group.is_inherited = false;
+                    members = group.machine.describe(&step.topics()).into_committers();
+                    // No condition: the members continue from their commits, and a consumer's own mistake looks the same.
+                    tracing::warn!(
+                        "group {} must join again, because a member is ahead of topic {topic}; was the data directory restored?",
+                        quoted(&group.id)
+                    );
+                }
+                make_rejoin(group, step, token, &members, "a member is ahead of its partition")
             })
             .await?;
         }

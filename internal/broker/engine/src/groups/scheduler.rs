@@ -133,7 +133,8 @@ impl Scheduler {
     /// Adds a stored group at startup.
     pub(super) fn restore(&mut self, stored: StoredGroup) -> Result<(), GroupError> {
         let id = stored.row.id.clone();
-        let group = self.build(&id, Some(stored))?;
+        let mut group = self.build(&id, Some(stored))?;
+        group.is_inherited = group.has_members();
         let deadline = group.machine.next_deadline();
         self.table.lock(&id).insert(id.clone(), Entry { group: Some(group), deadline, ..Entry::default() });
         self.move_deadline(&id, None, deadline);

@@ -11,7 +11,7 @@ use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 use ottla_lean::SortedMap;
 use ottla_storage::{Shard, Tenure};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OnceCell, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::{
     error::GroupError,
@@ -41,8 +41,6 @@ pub(super) struct Table {
     /// Ordered maps, so that the owner visits groups in the same order in every run.
     shards: Vec<Mutex<SortedMap<Arc<str>, Entry>>>,
     to_owner: mpsc::UnboundedSender<Message>,
-    /// Set when all members have been removed after a sign of a snapshot.
-    pub(super) rejoined: OnceCell<()>,
 }
 
 #[derive(Default)]
@@ -74,12 +72,7 @@ impl Entry {
 
 impl Table {
     pub(super) fn new(parts: Arc<GroupParts>, to_owner: mpsc::UnboundedSender<Message>) -> Self {
-        Self {
-            parts,
-            shards: Shard::all().map(|_| Mutex::default()).collect(),
-            to_owner,
-            rejoined: OnceCell::new(),
-        }
+        Self { parts, shards: Shard::all().map(|_| Mutex::default()).collect(), to_owner }
     }
 
     /// Locks the shard of a group.

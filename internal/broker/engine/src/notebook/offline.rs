@@ -39,6 +39,7 @@ pub async fn note_offline_deletion(
         }));
     }
     for topic in doomed {
+        pages.apply(&Change::DeletedName(topic.name.clone(), at));
         let mut last = None::<Arc<str>>;
         loop {
             let page = groups.groups_of_topic(topic.id, last.as_deref(), GROUP_PAGE).await?;

@@ -6,7 +6,7 @@ use ottla_health::{
     Weight, by_importance,
     consumers::{DAY_MS, Habit, WARNING_MS, Wait},
 };
-use ottla_records::{LogId, TopicId, crc::crc32c};
+use ottla_records::{LogId, TimestampMs, TopicId, crc::crc32c};
 use serde::{Deserialize, Serialize};
 
 /// The name under which the pages are stored.
@@ -36,6 +36,8 @@ pub(crate) struct Pages {
     pub(crate) habits: BTreeMap<PairKey, Habit>,
     /// The topics that a backup still has. The latest deletion comes last.
     pub(crate) deleted_topics: Vec<Deletion>,
+    /// On a single broker, the CRC-32C of each name whose topic was deleted, with the time. The latest deletion comes last.
+    deleted_names: Vec<(u32, i64)>,
     /// Only release 0.6 adds them. A group takes its entries over when it is loaded.
     pub(crate) readers: Vec<Reader>,
 }
@@ -146,6 +148,8 @@ pub(crate) enum Change {
     Fault(PairKey, Option<Tracked>),
     Habit(PairKey, Option<Habit>),
     DeletedTopic(Deletion),
+    /// The name of a topic, and the time of its deletion.
+    DeletedName(String, i64),
     Restored(TopicId),
 }
 
@@ -209,6 +213,12 @@ impl Pages {
         (is_listed || !self.last_omitted_at.is_some_and(is_recent)).then_some(is_listed)
     }
 
+    /// When a topic of this name was last deleted. Clients may carry its sequences and offsets over to the next one.
+    pub(crate) fn last_deletion(&self, name: &str) -> Option<TimestampMs> {
+        let key = crc32c(name.as_bytes());
+        self.deleted_names.iter().find(|it| it.0 == key).map(|it| TimestampMs(it.1))
+    }
+
     pub(super) fn read(text: Option<&str>) -> serde_json::Result<Self> {
         text.map_or_else(|| Ok(Self::default()), serde_json::from_str)
     }
@@ -228,6 +238,11 @@ impl Pages {
             Change::Habit(key, habit) => put(&mut self.habits, *key, *habit, 4 * ENTRIES_MAX),
             Change::DeletedTopic(deletion) => {
                 push(&mut self.deleted_topics, deletion.clone(), DELETED_TOPICS_MAX)
+            }
+            Change::DeletedName(name, at) => {
+                let key = crc32c(name.as_bytes());
+                self.deleted_names.retain(|it| it.0 != key);
+                push(&mut self.deleted_names, (key, *at), ENTRIES_MAX);
             }
             Change::Restored(topic) => {
                 self.deleted_topics

@@ -9,7 +9,7 @@ use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{Refusal, State},
 };
-use ottla_records::{BatchHeader, ProducerInstance, Sequence};
+use ottla_records::{BatchHeader, ProducerId, ProducerInstance, Sequence, TimestampMs, TopicId};
 use ottla_storage::{
     Log, ProducerEntry,
     clock_numbers::lowest_producer_id,
@@ -51,25 +51,40 @@ impl TransactionLock {
         batches: Vec<(TopicPartition, Arc<dyn Log>, BatchHeader)>,
         joins: bool,
     ) -> Result<Self, TransactionError> {
-        let env = self.coordinator.env.clone();
-        // Sequences otherwise continue across transactions, and a log forgets a producer that has been idle.
-        let unexpired = lowest_producer_id(limit_of_age(&env.time, env.settings().producer_id_expiration));
+        let storage = self.coordinator.env.storage.clone();
         for (partition, log, header) in batches {
             self.check_inherited_partition(partition).await?;
             let is_open = self.is_inherited_and_open();
-            let Some(inherited) = self.slot.inherited.as_mut().filter(|_| is_open) else { break };
-            // A producer also continues its sequence in a topic that was created again.
-            let must_be_known = env.had_at_start(log.id())
-                && (joins || inherited.was_open || header.producer_id >= unexpired);
-            if inherited.checked.insert(partition)
-                && header.base_sequence != Sequence(0)
-                && !continues(&env.storage.producers(&log).await, &header, must_be_known)
-            {
+            let Some(checked) = self.slot.inherited.as_mut().filter(|_| is_open) else { break };
+            if !checked.insert(partition) || header.base_sequence == Sequence(0) {
+                continue;
+            }
+            let has_gap =
+                match storage.producers(&log).await.iter().find(|it| it.producer_id == header.producer_id) {
+                    Some(known) => !continues(known, &header),
+                    None => self.must_be_known(header.producer_id, partition.topic, joins),
+                };
+            if has_gap {
                 let why = format!("{} lacks its earlier records", log.name());
                 self.abort_inherited(Case::of_log(&log.name(), &"").names, &why).await?;
             }
         }
         Ok(self)
+    }
+
+    /// Whether a log of this topic must know a producer that has written to it before.
+    fn must_be_known(&self, producer: ProducerId, topic: TopicId, joins: bool) -> bool {
+        let env = &self.coordinator.env;
+        // The id of a producer tells its age.
+        let is_older_than = |time: TimestampMs| producer < lowest_producer_id(time);
+        // A log forgets an idle producer, unless that has an open transaction there.
+        let may_have_expired =
+            !joins && is_older_than(limit_of_age(&env.time, env.settings().producer_id_expiration));
+        // A producer continues its sequence in a topic that was created again.
+        let topics = self.coordinator.catalog.topics();
+        let deleted_at = topics.with_id(topic).and_then(|it| env.notebook.pages().last_deletion(&it.name));
+        let may_be_replaced = deleted_at.is_some_and(|at| is_older_than(TimestampMs(at.0.saturating_add(1))));
+        !may_have_expired && !may_be_replaced
     }
 
     fn is_inherited_and_open(&self) -> bool {
@@ -85,10 +100,7 @@ impl TransactionLock {
 }
 
 /// Whether a batch leaves no gap after the last one of its producer.
-fn continues(producers: &[ProducerEntry], header: &BatchHeader, must_be_known: bool) -> bool {
-    let Some(known) = producers.iter().find(|it| it.producer_id == header.producer_id) else {
-        return !must_be_known;
-    };
+fn continues(known: &ProducerEntry, header: &BatchHeader) -> bool {
     // A repair has noted that it lacks batches of this producer.
     if known.batches.first().is_some_and(|it| it.first_sequence == Sequence::NONE) {
         return true;

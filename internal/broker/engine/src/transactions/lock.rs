@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinator::transaction::{Change, Now, Refusal, State, Transaction};
-use ottla_lean::task::spawn;
+use ottla_lean::{SortedSet, task::spawn};
 use ottla_records::{BatchHeader, Marker, ProducerInstance};
 use ottla_storage::{
     AppendError, Log, Produced, Refusals, Stamp, StateStoreError, Ticket,
@@ -13,7 +13,7 @@ use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
 use super::{
     TransactionError, Transactions, now, rows,
-    table::{Inherited, PartitionMemory, Slot},
+    table::{PartitionMemory, Slot},
 };
 use crate::{Topic, failures::ABORTED_TRANSACTIONS};
 
@@ -88,7 +88,7 @@ impl TransactionLock {
             let env = &lock.coordinator.env;
             let is_older = lock.transaction().is_ok_and(|it| it.record().updated_at < env.started_at);
             lock.slot.awaits_markers = !env.ownership.owns_all_shards();
-            lock.slot.inherited = (is_older && env.ownership.owns_all_shards()).then(Inherited::default);
+            lock.slot.inherited = (is_older && env.ownership.owns_all_shards()).then(SortedSet::new);
         }
         lock.write_markers().await;
         if lock.slot.awaits_markers {

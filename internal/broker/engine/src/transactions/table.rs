@@ -42,20 +42,12 @@ pub(super) struct Slot {
     pub(super) partitions: PartitionMemory,
     /// The batches of the open transaction that were refused and have not been sent again. At most one for each partition.
     pub(super) refusals: Refusals,
-    /// On a single broker, set until the id's first transaction after the start ends, or the id gets a new producer.
-    pub(super) inherited: Option<Inherited>,
+    /// On a single broker, set until the id's first transaction after the start ends, or the id gets a new producer. It has the
+    /// partitions whose sequences were checked.
+    pub(super) inherited: Option<SortedSet<TopicPartition>>,
     /// Has a receiver for each batch that is not durable yet.
     pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
-}
-
-/// A transaction that may have begun before the start.
-#[derive(Default)]
-pub(super) struct Inherited {
-    /// Whether the start has found it open.
-    pub(super) was_open: bool,
-    /// The partitions whose sequences were checked since.
-    pub(super) checked: SortedSet<TopicPartition>,
 }
 
 /// The memory for the partitions of a transaction.
@@ -88,9 +80,7 @@ impl Slot {
         let appending = watch::Sender::new(());
         Arc::new(
             Self {
-                inherited: transaction
-                    .as_ref()
-                    .map(|it| Inherited { was_open: it.state() == State::Ongoing, ..Inherited::default() }),
+                inherited: transaction.is_some().then(SortedSet::new),
                 transaction,
                 is_unsure: false,
                 awaits_markers: false,

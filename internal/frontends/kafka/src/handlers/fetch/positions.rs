@@ -9,7 +9,10 @@ use ottla_engine::{
 use ottla_protocol::ErrorCode;
 
 use super::{response::PartitionResult, slots::Slot};
-use crate::context::{Call, Context};
+use crate::{
+    context::{Call, Context, permitted_topic},
+    fetch_session::TopicKey,
+};
 
 /// A connection reports the positions of its idle partitions only this often.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,12 +51,8 @@ pub(super) async fn report(
             .iter()
             .for_each(|log| watch.note_out_of_range(consumer, &**log, slot.offset, is_shared, now));
     }
-    for slot in slots {
-        if is_beyond_end(slot)
-            && let Ok(log) = &slot.log
-        {
-            context.groups.note_fetch_beyond_end(log.id()).await;
-        }
+    if slots.iter().any(is_beyond_end) {
+        Box::pin(report_beyond_end(context, consumer, slots)).await;
     }
     let has_idle = session.positions_noted_at.get().is_none_or(|at| now >= at + IDLE_INTERVAL);
     if has_idle {
@@ -77,6 +76,19 @@ pub(super) async fn report(
         Box::pin(count_losses_at_leaders(context.broker(), starts)).await;
         for log in slots.iter().filter(|slot| is_overtaken(slot)).flat_map(|slot| &slot.log) {
             count_losses_first(context.broker(), log).await;
+        }
+    }
+}
+
+async fn report_beyond_end(context: &Context, consumer: Consumer, slots: &[Slot<'_>]) {
+    let topics = context.broker().topics();
+    let mut keys =
+        Vec::from_iter(slots.iter().filter(|slot| is_beyond_end(slot)).map(|slot| &slot.wanted.topic));
+    keys.dedup();
+    for (name, id) in keys.into_iter().map(TopicKey::name_and_id) {
+        // The fetch has checked the permission.
+        if let Ok(topic) = permitted_topic(&topics, &name, id, |_| Ok(())) {
+            context.groups.note_fetch_beyond_end(consumer.fetcher, topic).await;
         }
     }
 }
