@@ -48,7 +48,7 @@ pub(crate) async fn lossy_restore(
     let now = clock.wall();
     let note = RestoreNote::in_settings(&storage.settings().load_settings().await?);
     let note = note.filter(|it| it.started.is_none() && it.stop_before_move(now).is_none());
-    Ok(note.map(|it| LossyRestore { point: it.point }))
+    Ok(note.map(|it| LossyRestore { point: it.point, earliest: it.earliest }))
 }
 
 /// Raises the conditions of a recent restore, and adds them to the warnings of the start.

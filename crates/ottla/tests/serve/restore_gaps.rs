@@ -13,8 +13,10 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchHeader, Batches};
 use ottla_storage::gaps::SKIPPED_OFFSETS;
+use ottla_storage_tools::RestoreNote;
 use ottla_testing_internal::{TestClient, eventually};
 use rustix::process::Signal;
+use serde_json::Value;
 
 use super::{
     check_produced, end_offset,
@@ -163,4 +165,106 @@ fn only_a_restore_that_may_have_lost_records_leaves_a_gap() {
     snapshot.stop(Signal::TERM);
     let check = shell.run(&format!("ottla storage check {url}"));
     assert!(check.contains("1 topic and 1 record"), "{check}");
+}
+
+#[test]
+fn the_gap_of_a_file_copy_does_not_depend_on_the_time_of_the_copy() {
+    let shell = Shell::new("127.0.0.1:1");
+    let dir = shell.dir.path();
+    let original = Ottla::start(dir, &[]);
+    run(&shell, &original, "ottla topic create t");
+    original.kill();
+    shell.check(
+        "cp -r ottla-data first; cp -r ottla-data second; find second -exec touch -d '+1 hour' {} +",
+        "",
+    );
+    let ends =
+        ["first", "second"].map(|data| end_offset(&mut Ottla::start(dir, &["--data", data]).client(), "t"));
+    let notes = ["first", "second"].map(|data| RestoreNote::read(&dir.join(data)).unwrap().unwrap());
+    assert!(notes[0].point < notes[1].point && notes[0].earliest.is_some());
+    assert_eq!(notes[0].earliest, notes[1].earliest);
+    assert!(SKIPPED_OFFSETS <= ends[0] && ends[0] <= ends[1], "{ends:?}");
+}
+
+#[test]
+fn the_loss_of_one_record_before_the_gap_is_reported() {
+    let shell = Shell::new("127.0.0.1:1");
+    let broker = restored(
+        &shell,
+        r"ottla topic create t; printf 'a\nb\n' | ottla produce t; ottla consume t -g behind -n 1",
+    );
+    let end = end_offset(&mut broker.client(), "t");
+    let script = format!(
+        "ottla topic delete-records t --before {end} --yes; echo c | ottla produce t; ottla consume t -g behind -n 1; ottla doctor || true"
+    );
+    let output = run(&shell, &broker, &script);
+    assert!(output.contains("behind: a request has deleted 1 unread record"), "{output}");
+}
+
+#[test]
+fn a_search_for_the_newest_records_reads_few_before_the_gap() {
+    let shell = Shell::new("127.0.0.1:1");
+    let script = "ottla topic create t; head -c 600000 /dev/urandom | base64 -w 0 | ottla produce t; seq 100 | ottla produce t";
+    let web = Web::of(restored(&shell, script), dir());
+    let response = web.request("GET", "/api/v1/topics/t/records?order=newest&limit=10", &[], &[]);
+    let text = response.into_body().read_to_string().unwrap();
+    let lines = Vec::from_iter(text.lines().map(|it| it.parse::<Value>().unwrap()));
+    let offsets = Vec::from_iter(lines.iter().filter_map(|it| it["offset"].as_i64()));
+    assert_eq!(offsets, Vec::from_iter((91..=100).rev()), "{text}");
+    // The search reports its share of the bytes that it has read.
+    assert!(lines.last().unwrap()["bytes"].as_u64().is_some_and(|bytes| bytes < 5000), "{text}");
+
+    run(&shell, &web.broker, "echo new | ottla produce t");
+    let response =
+        web.request("GET", "/api/v1/topics/t/records?order=oldest&partition=0&offset=100", &[], &[]);
+    let text = response.into_body().read_to_string().unwrap();
+    assert!(text.contains(r#""100""#) && text.contains(r#""new""#), "{text}");
+}
+
+#[test]
+fn only_a_running_mirror_keeps_a_restored_target_without_a_gap() {
+    let shell = Shell::new("127.0.0.1:1");
+    let source = Ottla::start(shell.dir.path(), &["--data=source"]);
+    run(
+        &shell,
+        &source,
+        "for topic in moved t; do ottla topic create $topic; echo old | ottla produce $topic; done",
+    );
+    let mirror = format!("ottla mirror run --from {} --to $OTTLA_BOOTSTRAP", source.addresses[0]);
+    // The backup follows this script in the same shell.
+    let script = format!(
+        "{mirror} --topics moved --until-equal
+        {mirror} --topics t >mirror.log 2>&1 & trap \"kill $!\" EXIT; eventually 'grep equal mirror.log'"
+    );
+    let target = restored(&shell, &script);
+    assert!(end_offset(&mut target.client(), "moved") > SKIPPED_OFFSETS);
+    run(&shell, &source, "echo new | ottla produce t");
+    run(&shell, &target, &format!("{mirror} --topics t --until-equal"));
+    assert_eq!(end_offset(&mut target.client(), "t"), 2);
+}
+
+#[test]
+fn a_mirror_warns_of_a_restored_source_and_counts_no_gap_as_lag() {
+    let shell = Shell::new("127.0.0.1:1");
+    let dir = shell.dir.path();
+    let original = Ottla::start(dir, &[]);
+    let target = Ottla::start(dir, &["--data=target"]);
+    let clusters = format!("--from $OTTLA_BOOTSTRAP --to {}", target.addresses[0]);
+    let copy = format!("ottla mirror run {clusters} --until-equal");
+    let script = "ottla topic create t; echo old | ottla produce t; ottla storage backup backup; echo lost | ottla produce t";
+    assert!(!run(&shell, &original, &format!("{script}; {copy}")).contains("was restored"));
+    original.kill();
+
+    let source = Ottla::start(dir, &["--data=backup"]);
+    let status = run(
+        &shell,
+        &source,
+        &format!("seq 3 | ottla produce t; ottla mirror status {clusters} -o json || true"),
+    );
+    assert!(
+        status.contains("topic t was restored in the source") && status.contains(r#""lag":3,"#),
+        "{status}"
+    );
+    assert!(run(&shell, &source, &copy).contains("topic t was restored in the source"));
+    assert_eq!(run(&shell, &target, "ottla consume t --until end"), "old\nlost\n1\n2\n3\n");
 }

@@ -3,48 +3,83 @@
 //! Invariant: no record gets an offset of a listed gap, because readers skip it. So the list is stored first, and each start
 //! completes the gaps that a crash has cut off.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
 use futures_util::future::try_join_all;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
-    AppendError, Produced, Stamp, StateStoreError, Storage,
+    AppendError, OffsetKey, OffsetRow, Produced, Stamp, StateStoreError, Storage,
     gaps::{StoredGaps, gap_batches, gaps_of, restore_gap, set_gaps},
 };
 
-use crate::{Env, Topics, losses::offsets_of};
+use crate::{Env, Topics};
 
 /// The group in which `ottla mirror` commits the end of each copy.
 const MIRROR_GROUP: &str = "ottla-mirror";
-/// A mirror counts as running for this long after a commit.
-const MIRROR_PAUSE_MS_MAX: i64 = 300_000;
+/// The last word of those commits says whether the mirror has ended. Mirrors up to release 0.6 write neither.
+const MIRROR_RUNNING: &str = " running";
+const MIRROR_STOPPED: &str = " stopped";
+/// A running mirror renews its commits every ten minutes.
+const MIRROR_PAUSE_MS_MAX: i64 = 900_000;
+/// How many commits are read at a time.
+const COMMIT_PAGE: usize = 1000;
 
 /// A restore that may have lost records.
 #[derive(Clone, Copy, Debug)]
 pub struct LossyRestore {
     /// The time of the data, if it is known.
     pub point: Option<TimestampMs>,
+    /// A lower limit for `point`, if that is an estimate. All copies of the data agree on it.
+    pub earliest: Option<TimestampMs>,
 }
 
-/// Lists a gap at the end of each log, unless a mirror writes the log. The mirror copies the lost records to their old offsets again.
+/// Lists a gap at the end of each log, unless a mirror was copying to it. The mirror copies the lost records to their old offsets again.
 pub(crate) async fn add(env: &Env, topics: &Topics, restore: LossyRestore) -> Result<(), StateStoreError> {
     let now = env.clock.wall();
-    let running_since = restore.point.unwrap_or(now).0.saturating_sub(MIRROR_PAUSE_MS_MAX);
-    let commits = offsets_of(env, MIRROR_GROUP).await?;
-    let commits = HashMap::<_, _>::from_iter(commits.iter().map(|it| (it.key, it)));
+    let gap = restore_gap(restore.earliest.or(restore.point), now);
+    let mirrored = mirrored_at(env, topics, restore.point.unwrap_or(now)).await?;
     let earlier = StoredGaps::load(env.storage.settings()).await?;
     let mut gaps = StoredGaps::default();
     for topic in topics.all() {
         for (partition, bounds) in topic.partitions.iter().map(|log| log.bounds()).enumerate() {
-            // The group can outlast the move.
-            let is_mirrored = commits
-                .get(&topic.offset_key(partition as i32))
-                .is_some_and(|it| it.offset >= bounds.high_watermark || it.committed_at.0 >= running_since);
-            let length = if is_mirrored { 0 } else { restore_gap(restore.point, now) };
+            let length = if mirrored.contains(&topic.offset_key(partition as i32)) { 0 } else { gap };
             gaps.add(&earlier, topic.id, partition, bounds.log_start..bounds.high_watermark, length);
         }
     }
     gaps.store(env.storage.settings(), 0).await.map(drop)
+}
+
+/// The partitions to which a mirror was copying at this time. Its commits outlast the move, after which producers write there.
+async fn mirrored_at(
+    env: &Env,
+    topics: &Topics,
+    time: TimestampMs,
+) -> Result<HashSet<OffsetKey>, StateStoreError> {
+    let is_copying = |commit: &&OffsetRow| {
+        let log = topics.with_id(commit.key.topic).and_then(|it| it.partition(commit.key.partition.0));
+        log.is_some_and(|log| shows_running_mirror(commit, log.bounds().high_watermark, time))
+    };
+    let mut partitions = HashSet::new();
+    let mut from = None;
+    loop {
+        let page = env.storage.groups().read_offset_page(MIRROR_GROUP, from, COMMIT_PAGE).await?;
+        partitions.extend(page.rows.iter().filter(is_copying).map(|it| it.key));
+        from = page.next;
+        if from.is_none() {
+            return Ok(partitions);
+        }
+    }
+}
+
+/// `end` is the end of the commit's log at that `time`.
+fn shows_running_mirror(commit: &OffsetRow, end: Offset, time: TimestampMs) -> bool {
+    let is_recent = time.0.saturating_sub(commit.committed_at.0) <= MIRROR_PAUSE_MS_MAX;
+    match &commit.metadata {
+        text if text.ends_with(MIRROR_STOPPED) => false,
+        text if text.ends_with(MIRROR_RUNNING) => is_recent,
+        // The mirror of an older release must be able to continue, as long as no producer has written.
+        _ => is_recent || commit.offset >= end,
+    }
 }
 
 /// Tells each log its listed gaps.
@@ -71,4 +106,32 @@ pub(crate) async fn complete(storage: &dyn Storage, topics: &Topics) -> Result<(
         }
     }
     try_join_all(tickets).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn a_mirror_counts_as_running_while_it_says_so_and_renews_its_commit() {
+        let is_running = |metadata: &str, end, minutes: i64| {
+            let commit = OffsetRow {
+                key: OffsetKey { topic: TopicId([1; 16]), partition: PartitionIndex(0) },
+                topic_name: "t".into(),
+                offset: Offset(5),
+                leader_epoch: LeaderEpoch::NONE,
+                metadata: metadata.into(),
+                committed_at: TimestampMs(0),
+                expires_at: None,
+            };
+            shows_running_mirror(&commit, Offset(end), TimestampMs(minutes * 60_000))
+        };
+        let cases =
+            |metadata| [(5, 10), (9, 10), (5, 16), (9, 16)].map(|(end, age)| is_running(metadata, end, age));
+        assert_eq!(cases("1 a 0 0:0 5 running"), [true, true, false, false]);
+        assert_eq!(cases("1 a 0 0:0 5 stopped"), [false; 4]);
+        assert_eq!(cases("1 a 0 0:0 5"), [true, true, true, false]);
+    }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_health::gaps::Gaps;
-use ottla_records::BatchHeader;
+use ottla_records::{BatchHeader, ProducerId, TimestampMs};
 
 use crate::{conditions::Case, deletion_notes::DeletionNotes};
 
@@ -108,7 +108,10 @@ impl LogTraffic {
     /// Counts a batch that has become readable, unless it is the marker of a transaction.
     pub fn appended(&self, header: &BatchHeader) {
         if header.is_control() {
-            self.deletions.note_marker();
+            // The marker of a gap has neither a producer nor a time. Counts of records leave it out anyway.
+            if (header.producer_id, header.max_timestamp) != (ProducerId::NONE, TimestampMs::NONE) {
+                self.deletions.note_marker();
+            }
         } else {
             self.batches_in.add(1);
             self.bytes_in.add(header.length as u64);

@@ -9,7 +9,8 @@ use std::{
 
 use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, tz::TimeZone};
 use ottla_client::{Admin, admin::OffsetSpec};
-use ottla_health::gaps::{Gaps, SKIPPED_OFFSETS};
+pub use ottla_health::gaps::Gaps;
+use ottla_health::gaps::SKIPPED_OFFSETS;
 use ottla_lean::SortedSet;
 use serde_json::json;
 

@@ -1,8 +1,12 @@
 //! The metadata in which the mirror commits its progress: `1 TOPIC_ID MISSED MAP`, or `1 TOPIC_ID ! CONFLICT`.
 //!
-//! The 1 is the version of the format, and the map an [`OffsetMap`].
+//! The 1 is the version of the format, and the map an [`OffsetMap`]. [`RUNNING`] or [`STOPPED`] may follow the map.
 
 use crate::offset_map::OffsetMap;
+
+/// One of these ends each commit in Ottla. A restore of the target leaves a gap of offsets unless the mirror was running.
+pub const RUNNING: &str = " running";
+pub const STOPPED: &str = " stopped";
 
 /// The words after the id of the source's topic.
 #[derive(Debug, PartialEq)]
@@ -27,7 +31,7 @@ pub fn parse(text: &str) -> Option<(&str, Option<Outcome<'_>>)> {
         [missed, map] => missed
             .parse()
             .ok()
-            .zip(OffsetMap::parse(map))
+            .zip(OffsetMap::parse(map.trim_end_matches(RUNNING).trim_end_matches(STOPPED)))
             .map(|(missed, map)| Outcome::Copied { missed, map }),
         _ => None,
     };

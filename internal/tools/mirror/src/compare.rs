@@ -59,6 +59,8 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
             |offset: i64| progress.topic.settings.is_compacted() || offset < progress.saved_end;
         let differs = |offset: &i64| match (source.get(offset), target.get(offset)) {
             (None, _) | (_, None) if *offset < start => false,
+            // A restore of the source has lost the record.
+            (None, _) if progress.gaps.pass(*offset) > *offset => false,
             (Some(_), None) if lasting.is_some_and(|(at, _)| at == offset) => true,
             (None, _) | (_, None) if may_be_compacted(*offset) => false,
             (original, copy) => original != copy,

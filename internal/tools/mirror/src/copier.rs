@@ -24,14 +24,15 @@ use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::copied::BATCHES_MAX;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{MissedTickBehavior, interval},
+    time::{MissedTickBehavior, interval, timeout},
 };
 
 use crate::{
+    commit_text::{RUNNING, STOPPED},
     mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
     pack::{self, REQUEST_BYTES, Write},
     partition::{Progresses, SOURCE_HAS_LOST},
-    read,
+    read::{self, Edge},
     selection::OWN_GROUP,
     topic::Topics,
 };
@@ -40,10 +41,12 @@ use crate::{
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 /// A target that keeps offsets does not need the position.
 const SAVE_INTERVAL_WITH_OFFSETS: Duration = Duration::from_secs(5);
-/// Committed offsets expire, so those of idle partitions are renewed.
+/// Committed offsets expire, so those of idle partitions are renewed. A restore of the target also needs that to know a running mirror.
 const RENEW_INTERVAL: Duration = Duration::from_secs(600);
+/// How long an ending mirror tries to say so in its commits.
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The copier's progress. Only the copier changes it, except for `pause_at`.
+/// The copier's progress. Only the copier changes it, except for `pause_at` and the gaps of the source.
 #[derive(Default)]
 pub struct Copied {
     pub progresses: RefCell<Progresses>,
@@ -85,6 +88,7 @@ pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiv
         out_of_range: SortedSet::new(),
         overtaken: SortedSet::new(),
         renewed: Instant::now(),
+        state: if mirror.keeps_offsets { RUNNING } else { "" },
     };
     let mut saves = interval(if mirror.keeps_offsets { SAVE_INTERVAL_WITH_OFFSETS } else { SAVE_INTERVAL });
     saves.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -93,7 +97,7 @@ pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiv
             biased;
             assignment = assignments.recv() => match assignment {
                 Some(assignment) => copier.assign(assignment).await,
-                None => return copier.save().await,
+                None => return copier.finish().await,
             },
             _ = saves.tick() => {
                 mirror.notes.check(copier.save().await);
@@ -117,6 +121,8 @@ struct Copier<'a> {
     /// The partitions whose last write has landed behind unknown records.
     overtaken: SortedSet<Partition>,
     renewed: Instant,
+    /// The last word of its commits.
+    state: &'static str,
 }
 
 impl Copier<'_> {
@@ -293,8 +299,9 @@ impl Copier<'_> {
                     copied.bytes.update(|it| it + request.get(&copy).map_or(0, |bytes| bytes.len() as u64));
                     let start = progress.source.start;
                     if progress.is_resumed && end.source < start {
-                        progress.missed =
-                            progress.missed.saturating_add(start.min(write.source_end) - end.source);
+                        progress.missed = progress
+                            .missed
+                            .saturating_add(progress.gaps.records(end.source..start.min(write.source_end)));
                         progress.warn_of_missed(mirror, &partition);
                     }
                     if mirror.keeps_offsets
@@ -320,17 +327,51 @@ impl Copier<'_> {
         }
     }
 
+    /// Saves the progress, and then marks the commits as [`STOPPED`].
+    async fn finish(&mut self) -> Result {
+        self.save().await?;
+        if self.mirror.keeps_offsets {
+            self.state = STOPPED;
+            self.unsaved.extend(self.copied.running.borrow().iter().cloned());
+            // After a failure, as after a crash, the commits soon become too old for a running mirror.
+            let _ = timeout(STOP_PATIENCE, self.save()).await;
+        }
+        Ok(())
+    }
+
+    /// Stops the partitions in which a producer has written to the target. Without new records in the source, no write shows that.
+    async fn stop_taken_over(&mut self) -> Result {
+        let running = Vec::from_iter(self.copied.running.borrow().iter().cloned());
+        let copy_of = |it: &Partition| self.copied.progresses.borrow()[it].topic.copy_of(it.1);
+        let copies = Vec::from_iter(running.iter().map(copy_of));
+        let ends = read::offsets(&self.mirror.target, &copies, Edge::End).await.map_err(in_target)?;
+        for (partition, end) in running.iter().zip(ends) {
+            if end.is_ok_and(|end| end > self.copied.progresses.borrow()[partition].map.end().target) {
+                self.stop(partition);
+            }
+        }
+        Ok(())
+    }
+
     /// Commits the progress. A partition that the target refuses stays unsaved, and does not affect the others.
     async fn save(&mut self) -> Result {
         if self.renewed.elapsed() > RENEW_INTERVAL {
             self.renewed = Instant::now();
+            if self.mirror.keeps_offsets {
+                let outcome = self.stop_taken_over().await;
+                self.mirror.notes.check(outcome);
+            }
             self.unsaved.extend(self.copied.running.borrow().iter().cloned());
         }
         let mut commits = Vec::new();
         self.unsaved.retain(|partition| {
             let progresses = self.copied.progresses.borrow();
             let Some(progress) = progresses.get(partition) else { return false };
-            commits.push((partition.clone(), progress.topic.copy_of(partition.1), progress.to_commit()));
+            commits.push((
+                partition.clone(),
+                progress.topic.copy_of(partition.1),
+                progress.to_commit(self.state),
+            ));
             true
         });
         let mut first_refusal = None;

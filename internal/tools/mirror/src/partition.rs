@@ -2,7 +2,7 @@
 
 use std::{ops::Range, rc::Rc};
 
-use ottla_cli_base::{failure::Result, lookup::Partition};
+use ottla_cli_base::{failure::Result, lookup::Partition, position::Gaps};
 use ottla_client::admin::Commit;
 use ottla_lean::SortedMap;
 
@@ -32,6 +32,8 @@ pub struct Progress {
     pub source: Range<i64>,
     /// The same for the target.
     pub target: Range<i64>,
+    /// The gaps that restores have left in the source.
+    pub gaps: Gaps,
     /// How many offsets the source deleted before they were copied.
     pub missed: i64,
     /// Whether a mirror has committed for this partition before.
@@ -52,7 +54,11 @@ impl Progress {
 
     /// The number of offsets to copy if the source ends at `end`. It is 0 only if nothing is left to write.
     pub fn lag(&self, end: i64) -> i64 {
-        if self.position() >= end { 0 } else { (end - self.position().max(self.source.start)).max(1) }
+        if self.position() >= end {
+            0
+        } else {
+            self.gaps.records(self.position().max(self.source.start)..end).max(1)
+        }
     }
 
     /// Stops at a record that the mirror has not written, in a target that assigns its own offsets.
@@ -87,13 +93,32 @@ impl Progress {
         }
     }
 
-    /// The commit that stores it.
-    pub fn to_commit(&self) -> Commit {
-        let outcome = match &self.conflict {
-            Some(conflict) if !self.has_stranger => Outcome::Conflict(conflict),
-            _ => Outcome::Copied { missed: self.missed, map: self.map.clone() },
+    /// Takes the present gaps of the source. Warns if the copy may have records that a restore of the source has lost.
+    pub fn follow_gaps(&mut self, mirror: &Mirror, gaps: Gaps) {
+        let is_new = |gap: &&Range<i64>| !self.gaps.ranges().contains(gap);
+        if gaps.ranges().iter().filter(is_new).any(|gap| gap.start < self.position()) {
+            self.warn_of_restore(mirror);
+        }
+        self.gaps = gaps;
+    }
+
+    pub fn warn_of_restore(&self, mirror: &Mirror) {
+        mirror.notes.warn(format!(
+            "topic {} was restored in the source, so the target may have records that the source has lost",
+            self.topic.source.name
+        ));
+    }
+
+    /// The commit that stores it. `state` follows the map.
+    pub fn to_commit(&self, state: &str) -> Commit {
+        let id = source_id(&self.topic);
+        let metadata = match &self.conflict {
+            Some(conflict) if !self.has_stranger => commit_text::write(&id, &Outcome::Conflict(conflict)),
+            _ => {
+                commit_text::write(&id, &Outcome::Copied { missed: self.missed, map: self.map.clone() })
+                    + state
+            }
         };
-        let metadata = commit_text::write(&source_id(&self.topic), &outcome);
         Commit { offset: self.map.end().target, metadata }
     }
 

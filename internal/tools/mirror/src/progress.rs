@@ -8,6 +8,7 @@ use std::ops::Range;
 use ottla_cli_base::{
     failure::Result,
     lookup::{ORDER_TOPIC, ORDER_VIEW, Partition, SCHEDULE_TARGET},
+    position,
 };
 use ottla_client::admin::ConfigResource;
 use ottla_lean::{SortedMap, SortedSet};
@@ -36,11 +37,13 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
     }
     let targets = bounds(&mirror.target, &copies).await.map_err(in_target)?;
     let sources = bounds(&mirror.source, partitions).await.map_err(in_source)?;
+    let ends = sources.iter().map(|it| it.as_ref().map_or(0, |it| it.end));
+    let gaps = position::gaps(&mirror.source.admin(), partitions, ends).await.map_err(in_source)?;
     let unfit = unfit_targets(mirror, topics, partitions).await?;
 
     let mut all = Progresses::new();
-    for ((partition, copy), (source, target)) in
-        partitions.iter().zip(&copies).zip(sources.into_iter().zip(targets))
+    for (((partition, copy), (source, target)), gaps) in
+        partitions.iter().zip(&copies).zip(sources.into_iter().zip(targets)).zip(gaps)
     {
         let Some(source) = mirror.notes.check(source.map_err(in_source)) else { continue };
         let Some(target) = mirror.notes.check(target.map_err(in_target)) else { continue };
@@ -51,6 +54,7 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
             map,
             source,
             target,
+            gaps,
             missed: 0,
             is_resumed: false,
             saved_end: 0,
@@ -59,6 +63,11 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
         };
         let conflict = progress.restore(commits.get(copy), mirror.keeps_offsets).err();
         progress.conflict = unfit.get(&*copy.0).copied().or(conflict).map(String::from);
+        // The last copied offset has no record in the source any more.
+        let last = progress.position() - 1;
+        if progress.is_resumed && progress.gaps.pass(last) > progress.position() {
+            progress.warn_of_restore(mirror);
+        }
         all.insert(partition.clone(), progress);
     }
     if mirror.keeps_offsets {

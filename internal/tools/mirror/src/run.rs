@@ -6,6 +6,7 @@ use ottla_cli_base::{
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
     lookup::Partition,
+    position,
     table::Format,
     terminal,
 };
@@ -172,7 +173,7 @@ impl Rounds<'_> {
 
         let mut progresses = self.copied.progresses.borrow().clone();
         progresses.retain(|_, it| it.conflict.is_none());
-        let (lag, held_back) = self.lag(&progresses).await?;
+        let (lag, held_back) = self.lag(&mut progresses).await?;
         mirror.notes.check(self.copy_groups(&progresses).await);
         let partitions = topics.values().map(|it| it.source.partitions as usize).sum();
         let loss = switch::loss(mirror, &progresses);
@@ -223,11 +224,12 @@ impl Rounds<'_> {
     }
 
     /// The sum of the lags unless an end is unknown, and the first partition that an open transaction holds back.
-    async fn lag(&self, progresses: &Progresses) -> Result<(Option<i64>, Option<Partition>)> {
+    async fn lag(&self, progresses: &mut Progresses) -> Result<(Option<i64>, Option<Partition>)> {
         let partitions = Vec::from_iter(progresses.keys().cloned());
         let ends = read::offsets(&self.mirror.source, &partitions, Edge::End).await.map_err(in_source)?;
         let stables =
             read::offsets(&self.mirror.source, &partitions, Edge::Stable).await.map_err(in_source)?;
+        self.follow_gaps(progresses, &partitions, &ends).await?;
         let (mut lag, mut held_back) = (Some(0_i64), None);
         for ((partition, progress), (end, stable)) in progresses.iter().zip(ends.into_iter().zip(stables)) {
             if let Some((end, stable)) =
@@ -242,6 +244,26 @@ impl Rounds<'_> {
             }
         }
         Ok((lag, held_back.cloned()))
+    }
+
+    /// A restore of the source gives the consumer no error, so each round asks for the gaps. `partitions` are the keys of `progresses`.
+    async fn follow_gaps(
+        &self,
+        progresses: &mut Progresses,
+        partitions: &[Partition],
+        ends: &[Result<i64>],
+    ) -> Result {
+        let ends = ends.iter().map(|it| it.as_ref().map_or(0, |end| *end));
+        let gaps = position::gaps(&self.mirror.source.admin(), partitions, ends).await.map_err(in_source)?;
+        for (partition, gaps) in partitions.iter().zip(gaps).filter(|(_, it)| !it.ranges().is_empty()) {
+            if let Some(current) = self.copied.progresses.borrow_mut().get_mut(partition) {
+                current.follow_gaps(self.mirror, gaps.clone());
+            }
+            if let Some(progress) = progresses.get_mut(partition) {
+                progress.gaps = gaps;
+            }
+        }
+        Ok(())
     }
 
     async fn copy_groups(&mut self, progresses: &Progresses) -> Result {

@@ -4,6 +4,7 @@
 
 use std::{
     io::{self, ErrorKind, IoSlice},
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -72,12 +73,17 @@ impl ClockFile {
 pub fn last_change(disk: &dyn Disk, dir: &Path) -> Option<TimestampMs> {
     let marks = MARKS.iter().filter_map(|name| disk.modified(&dir.join(name)).ok());
     let written = marks.chain(last_write(disk, dir)).max().filter(|time| time.0 > 0);
-    let mut bytes = [0; STORED_TIME_BYTES];
-    let file = disk.open(&dir.join(CLOCK_FILE), Access::Read, FileKind::Cached);
-    match file.and_then(|file| file.read_at(&mut bytes, 0)).ok().and_then(|_| last_running_time(&bytes)) {
+    match last_running(disk, dir) {
         Some(range) => Some(written.unwrap_or(*range.start()).clamp(*range.start(), *range.end())),
         None => written,
     }
+}
+
+/// The times between which a broker last ran in the directory, by the stored time.
+pub fn last_running(disk: &dyn Disk, dir: &Path) -> Option<RangeInclusive<TimestampMs>> {
+    let mut bytes = [0; STORED_TIME_BYTES];
+    let file = disk.open(&dir.join(CLOCK_FILE), Access::Read, FileKind::Cached);
+    file.and_then(|file| file.read_at(&mut bytes, 0)).ok().and_then(|_| last_running_time(&bytes))
 }
 
 /// Releases up to 0.3.0 have stored no time.

@@ -9,7 +9,7 @@ mod parts;
 pub use self::{
     access::{ACCESS_FILE, read_access, write_access},
     backup_marks::{CUT, DELETE_INCOMPLETE, LENGTHS_FILE, UNFINISHED_STATE, cut_file, is_incomplete},
-    clock::{CLOCK_FILE, ClockFile, last_change},
+    clock::{CLOCK_FILE, ClockFile, last_change, last_running},
     lock::DirLock,
     parts::{DataDirParts, is_unused},
 };

@@ -7,7 +7,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::{
     Disk, NOTE_SETTING, SettingsOwner, StoredSettings, note_owner, settings_from_text, settings_to_text,
 };
-use ottla_storage_files::data_dir::last_change;
+use ottla_storage_files::data_dir::{last_change, last_running};
 use ottla_storage_local::{STATE_FILE, StateError};
 use ottla_storage_state::ReadOnlyStateDb;
 
@@ -23,6 +23,8 @@ pub struct RestoreNote {
     pub point: Option<TimestampMs>,
     /// Whether that time comes from the times of files.
     pub is_estimate: bool,
+    /// The lower limit of such an estimate. It comes from the stored time, so no copy changes it.
+    pub earliest: Option<TimestampMs>,
     /// The evidence that newer data existed, as a sentence.
     pub newer: Option<String>,
     /// When the original has stopped, if the restore point had all its changes then.
@@ -43,7 +45,12 @@ impl RestoreNote {
 
     /// The note for the data of a directory that no broker uses: a backup, a snapshot, or that of a stopped broker.
     pub(super) fn of_idle(disk: &dyn Disk, dir: &Path) -> Result<Self, StateError> {
-        let estimate = Self { point: last_change(disk, dir), is_estimate: true, ..Self::default() };
+        let estimate = Self {
+            point: last_change(disk, dir),
+            is_estimate: true,
+            earliest: last_running(disk, dir).map(|it| *it.start()),
+            ..Self::default()
+        };
         Ok(Self::read(dir)?.filter(|note| note.started.is_none()).unwrap_or(estimate))
     }
 
@@ -51,11 +58,11 @@ impl RestoreNote {
     pub fn parse(text: &str) -> Self {
         let mut fields = settings_from_text(text);
         let time = |name: &str| fields.get(name)?.parse().ok().map(TimestampMs);
-        let (point, stopped, started) = (time("point"), time("stopped"), time("started"));
         Self {
-            point,
-            stopped,
-            started,
+            point: time("point"),
+            earliest: time("earliest"),
+            stopped: time("stopped"),
+            started: time("started"),
             is_estimate: fields.contains_key("estimate"),
             newer: fields.remove("newer"),
         }
@@ -65,6 +72,7 @@ impl RestoreNote {
         let fields = [
             ("point", self.point.map(|time| time.0.to_string())),
             ("estimate", self.is_estimate.then(|| "true".into())),
+            ("earliest", self.earliest.map(|time| time.0.to_string())),
             ("newer", self.newer.as_ref().map(|text| text.replace('\n', " "))),
             ("stopped", self.stopped.map(|time| time.0.to_string())),
             ("started", self.started.map(|time| time.0.to_string())),
@@ -105,6 +113,7 @@ mod tests {
         let note = RestoreNote {
             point,
             is_estimate: true,
+            earliest: Some(TimestampMs(3)),
             newer,
             stopped: Some(TimestampMs(5)),
             started: Some(TimestampMs(7)),

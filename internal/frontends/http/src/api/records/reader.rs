@@ -13,7 +13,10 @@ use ottla_engine::{
     read::{Covered, Isolation, VisibleRead, is_aborted, read_visible},
 };
 use ottla_records::{BatchHeader, Offset, Record, RecordBatch};
-use ottla_storage::{ReadError, ReadRequest, gaps::records_in};
+use ottla_storage::{
+    ReadError, ReadRequest,
+    gaps::{Gaps, gaps_of, records_in},
+};
 use tokio::runtime::Handle;
 
 use crate::{
@@ -108,7 +111,7 @@ impl<'a> Reader<'a> {
             return Err(Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot read {invalid}")));
         }
         self.missed.has_gaps |= covered.has_gaps;
-        let count = covered.offsets.end.0.abs_diff(covered.offsets.start.0);
+        let count = records_in(&**log, covered.offsets.clone()).unsigned_abs();
         self.record_bytes = covered.stored_bytes as u64 / count.max(1) + 1;
         Ok(covered)
     }
@@ -130,6 +133,10 @@ impl<'a> Reader<'a> {
         let reads =
             Handle::current().block_on(join_all(wanted.into_iter().map(|it| as_own_holder(read(it)))));
         self.ahead.extend(reads.into_iter().flatten());
+    }
+
+    pub(super) fn gaps(&self, partition: usize) -> Gaps {
+        gaps_of(&*self.topic.partitions[partition])
     }
 
     /// Announces a later [`read`](Self::read).

@@ -6,6 +6,7 @@
 use std::{collections::VecDeque, mem, ops::Range};
 
 use ottla_records::Record;
+use ottla_storage::gaps::Gaps;
 
 use super::{
     judge::{Judge, Verdict},
@@ -161,7 +162,8 @@ impl Scan {
     ) -> Result<(), Error> {
         let mut window = self.read(reader, options, judge, hits_max)?;
         self.is_prepared = false;
-        let (before, len) = (self.rest.end - self.rest.start, window.offsets.end - window.offsets.start);
+        let gaps = reader.gaps(self.partition);
+        let before = gaps.records(self.rest.clone());
         if options.newest_first {
             if window.offsets.end < self.rest.end {
                 self.span = (i64::from(window.counts.records) / 8).min(self.span / 2).max(1);
@@ -183,7 +185,9 @@ impl Scan {
             window.times.map(|it| it.1)
         };
         self.time = last.map(|it| it.time).or(time).or(self.time);
-        let done = before - (self.rest.end - self.rest.start);
+        self.pass_gap(&gaps, options.newest_first);
+        let done = (before - gaps.records(self.rest.clone())).max(1);
+        let len = gaps.records(window.offsets.clone()).max(1);
         let counts = last.map_or(window.counts, |it| Counts { records: it.before.records + 1, ..it.before });
         self.earlier = self.passed();
         self.last_window = (counts, (window.bytes as f64 * done as f64 / len as f64).round() as u64);
@@ -194,6 +198,16 @@ impl Scan {
         };
         self.hits = window.hits;
         Ok(())
+    }
+
+    /// Skips the gap of a restore if the next window would begin in it. Windows that grew across it would cover the whole log.
+    fn pass_gap(&mut self, gaps: &Gaps, newest_first: bool) {
+        let Range { start, end } = self.rest;
+        if !newest_first {
+            self.rest.start = gaps.pass(start).min(end.max(start));
+        } else if let Some(gap) = gaps.ranges().iter().find(|gap| gap.contains(&(end - 1))) {
+            self.rest.end = gap.start.max(start);
+        }
     }
 
     fn read(
