@@ -157,7 +157,9 @@ pub(crate) async fn open(
     let progress = restore.progress.clone();
     let mut waits = copy.waits.subscribe();
     let restore = settings.restores.then_some(restore);
-    let (dir, options, own_bucket) = (config.data.clone(), options.clone(), bucket.clone());
+    let dir = config.data.clone();
+    let options = options.clone();
+    let own_bucket = bucket.clone();
     let open = move || ottla_storage_bucket::open(environment, &dir, &options, own_bucket, &copy, restore);
     if !settings.fails_over {
         return Ok(if settings.restores { log_during(&progress, open)? } else { open()? });

@@ -44,7 +44,8 @@ fn a_bucket_that_overlaps_the_backup_is_refused_before_any_request() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn the_server_of_init_moves_with_the_printed_configuration() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let path = |name| dir.path().join(name);
     let init = ["init", "--secure", "localhost:1", "--mqtt"];
     assert!(binary().args(init).current_dir(&dir).env("HOME", dir.path()).output().unwrap().status.success());
@@ -58,7 +59,8 @@ fn the_server_of_init_moves_with_the_printed_configuration() {
     );
     fs::write(path("ottla.toml"), old).unwrap();
     let broker = Ottla::start_on(dir.path(), &["--config=ottla.toml", NO_HTTP]);
-    let (data, config) = (path("ottla-data"), path("ottla.toml"));
+    let data = path("ottla-data");
+    let config = path("ottla.toml");
     let secret = "--set=schema.registry.url=http://me:hidden@127.0.0.1:1";
     let import = ["cluster", "import", text(&data), "--config", text(&config), secret];
     let dry_run = [&import[..], &["--dry-run"]].concat();
@@ -105,7 +107,8 @@ fn the_server_of_init_moves_with_the_printed_configuration() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_broker_refuses_the_certificate_of_another_broker_but_not_one_behind_a_proxy() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let keystore = dir.path().join("localhost.pem");
     fs::write(&keystore, Authority::new().sign("broker")).unwrap();
     let keystore = format!("--set=ssl.keystore.location={}", text(&keystore));
@@ -120,7 +123,8 @@ fn a_broker_refuses_the_certificate_of_another_broker_but_not_one_behind_a_proxy
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_missing_address_is_a_problem_only_before_the_pause() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let broker = Ottla::start(dir.path(), &[]);
     let data = dir.path().join("ottla-data");
     let import = ["cluster", "import", text(&data), "--set=listen=0.0.0.0:1"];

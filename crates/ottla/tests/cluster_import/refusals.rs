@@ -53,7 +53,8 @@ fn a_broker_refuses_a_new_data_directory_inside_a_moved_one() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn the_check_finds_a_variable_that_a_cluster_refuses_or_lacks() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let _broker = start(dir.path());
     fs::write(dir.path().join("ottla.toml"), "").unwrap();
     let mut import = binary();
@@ -79,7 +80,8 @@ fn the_check_finds_a_key_that_only_root_can_read() {
     if !rustix::process::geteuid().is_root() {
         return;
     }
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let _broker = start(dir.path());
     let data = dir.path().join("ottla-data");
     chown(data.join(RUNNING_FILE), Some(USER), Some(USER)).unwrap();
@@ -99,7 +101,8 @@ fn the_check_finds_a_key_that_only_root_can_read() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn the_check_finds_exactly_the_ids_that_the_last_run_would_refuse() {
     for (bytes, code) in [(2048, 0), (2049, 4)] {
-        let (site, dir) = (Site::new(), dir());
+        let site = Site::new();
+        let dir = dir();
         let broker = start(dir.path());
         let kafka = connect(&broker);
         block_on(async {
@@ -132,7 +135,8 @@ fn the_check_finds_exactly_the_ids_that_the_last_run_would_refuse() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn an_older_copy_is_refused_without_a_backup() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let data = dir.path().join("ottla-data");
     let older = dir.path().join("older");
     start(dir.path()).stop(Signal::TERM);
@@ -160,7 +164,8 @@ fn an_older_copy_is_refused_without_a_backup() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_last_run_without_its_mark_can_be_repeated_unless_the_old_broker_has_run_since() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let config = dir.path().join("ottla.toml");
     fs::write(&config, "[topics.orders]\n").unwrap();
     let serve = || Ottla::start_on(dir.path(), &[&SERVE[..], &["--config", text(&config)]].concat());

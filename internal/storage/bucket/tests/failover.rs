@@ -547,7 +547,8 @@ impl Machine {
                 pass_seconds(seconds);
                 bucket.cancel();
             });
-            let (environment, handle) = (self.environment(), bucket.clone());
+            let environment = self.environment();
+            let handle = bucket.clone();
             assert!(
                 ottla_storage_bucket::open(environment, self.path(), &self.options, handle, &self.copy, None)
                     .is_err()

@@ -131,7 +131,8 @@ impl<'a> Copier<'a> {
         self.copy_schemas()?;
         let next_producer_id = self.copy_transactions()?;
         self.copy_settings_and_security()?;
-        let (cluster_id, decoy_secret) = (source.cluster_id.clone(), source.decoy_secret()?);
+        let cluster_id = source.cluster_id.clone();
+        let decoy_secret = source.decoy_secret()?;
         let identity = Identity { cluster_id, decoy_secret, next_producer_id, epoch: source.epoch };
         self.runtime.block_on(self.import.finish(identity, stamp))?;
         say(match source.configured {

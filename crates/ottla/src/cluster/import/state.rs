@@ -17,7 +17,8 @@ const BYTES_AT_ONCE: usize = 1 << 20;
 impl Copier<'_> {
     /// Returns the number of groups.
     pub(super) fn copy_groups(&mut self) -> Result<usize> {
-        let (source, mut count) = (self.source, 0);
+        let source = self.source;
+        let mut count = 0;
         let topics: HashSet<_> = source.topics.iter().map(|topic| topic.id).collect();
         source.groups(self.now, |id, group, mut offsets| -> Result {
             count += 1;
@@ -55,9 +56,11 @@ impl Copier<'_> {
 
     /// Copies the scheduled records and dead letters that wait. The store keeps the order of the changes.
     pub(super) fn copy_pending_records(&mut self) -> Result {
-        let (source, mut count) = (self.source, 0);
+        let source = self.source;
+        let mut count = 0;
         for route in source.routes()?.into_iter().map(|it| it.route) {
-            let (mut records, mut bytes) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut bytes = 0;
             source.pending_records(&route, &mut |record| -> Result {
                 (count, bytes) = (count + usize::from(route.topic().is_some()), bytes + record.batch.len());
                 records.push(record);
@@ -84,7 +87,10 @@ impl Copier<'_> {
 
     /// Copies the rows of the schema registry. Removed rows are among them, because they keep ids from being used again.
     pub(super) fn copy_schemas(&self) -> Result {
-        let (mut changes, mut bytes, mut seen, mut schemas) = (Vec::new(), 0, 0, 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        let mut seen = 0;
+        let mut schemas = 0;
         let mut store = |changes: Vec<SchemaChange>| -> Result {
             let count = changes.len() as u64;
             if !self.runtime.block_on(self.import.stores().change_schemas(seen, changes))? {
@@ -112,7 +118,8 @@ impl Copier<'_> {
     }
 
     pub(super) fn copy_settings_and_security(&self) -> Result {
-        let (stores, mut settings) = (self.import.stores(), self.source.settings.clone());
+        let stores = self.import.stores();
+        let mut settings = self.source.settings.clone();
         // They applied to all partitions. Otherwise, a partition's retention would depend on its leader.
         if let Some(own) = settings.remove(&SettingsOwner::ThisBroker) {
             let names = Vec::from_iter(own.keys().map(String::as_str)).join(", ");

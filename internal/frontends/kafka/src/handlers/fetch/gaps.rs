@@ -26,7 +26,8 @@ pub(super) fn may_show_markers(call: Call, request: &FetchRequest) -> bool {
 pub(super) fn readable(log: &dyn Log, position: Offset, may_show_markers: bool) -> Range<Offset> {
     let mut offsets = position..Offset(i64::MAX);
     for gap in gaps_of(log).ranges().iter().filter(|gap| position.0 < gap.end) {
-        let (bounds, end) = (log.bounds(), Offset(gap.end));
+        let bounds = log.bounds();
+        let end = Offset(gap.end);
         if bounds.high_watermark < end {
             break;
         } else if gap.contains(&position.0) {
