@@ -10,7 +10,7 @@ FROM scratch AS binary-prebuilt
 ARG TARGETARCH
 COPY target/dist/linux-$TARGETARCH/ /dist/
 
-FROM rust:1.95-bookworm AS binary-source
+FROM rust:1.100-bookworm AS binary-source
 WORKDIR /src
 COPY Cargo.toml Cargo.lock LICENSE ./
 COPY .cargo .cargo

@@ -53,12 +53,12 @@ fn clients_that_never_reached_a_broker_leak_nothing() {
         let addresses = [silent.local_addr().unwrap().to_string(), refused.to_string()];
         let make = |number: usize| {
             let kafka = Kafka::builder([&*addresses[number / 2 % 2]]).build().unwrap();
-            if number % 2 == 0 {
+            if number.is_multiple_of(2) {
                 return;
             }
             let mut connect = pin!(kafka.connect());
             assert!(connect.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            if number % 3 == 0 {
+            if number.is_multiple_of(3) {
                 let producer = kafka.producer().drop_grace(Duration::ZERO).build().unwrap();
                 drop(producer.try_send(Record::new("orders").value("lost")).unwrap());
             }

@@ -99,12 +99,17 @@ fn read(packet: &Packet<'_>) -> Answer {
         match &record.rdata {
             RData::A(it) => answer.addresses.push(Ipv4Addr::from(it.address).into()),
             RData::AAAA(it) => answer.addresses.push(Ipv6Addr::from(it.address).into()),
-            RData::PTR(name) if name.0.is_valid() => answer.names.push(name.0.to_string()),
+            RData::PTR(name) if is_host_name(&name.0) => answer.names.push(name.0.to_string()),
             // The addresses of an alias's target follow it.
             _ => {}
         }
     }
     answer
+}
+
+/// Unlike the rule for host names in DNS, this accepts `_`, which Docker puts into the names of containers and networks.
+fn is_host_name(name: &Name<'_>) -> bool {
+    name.as_bytes().flatten().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
 }
 
 fn reverse_name(address: IpAddr) -> String {

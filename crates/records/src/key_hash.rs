@@ -4,9 +4,8 @@
 pub fn murmur2(key: &[u8]) -> u32 {
     let mix = |number: u32| number.wrapping_mul(0x5bd1_e995);
     let word_of = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
-    let words = key.chunks_exact(4);
-    let rest = words.remainder();
-    let mut hash = words.fold(0x9747_b28c ^ key.len() as u32, |hash, bytes| {
+    let (words, rest) = key.as_chunks::<4>();
+    let mut hash = words.iter().fold(0x9747_b28c ^ key.len() as u32, |hash, bytes| {
         let mixed = mix(word_of(bytes));
         mix(hash) ^ mix(mixed ^ (mixed >> 24))
     });

@@ -100,7 +100,7 @@ impl SplitRequest for Import {
     ) -> Result<Answers<Self>, Error> {
         check(response.error_code, None, || "importing transactional ids".into())?;
         let codes = response.unknown_tagged_fields.get(COPIED_IDS).cloned().unwrap_or_default();
-        let answers = part.iter().zip(codes.chunks_exact(2)).map(|(&(id, _), code)| {
+        let answers = part.iter().zip(codes.as_chunks::<2>().0).map(|(&(id, _), code)| {
             let code = ErrorCode(i16::from_be_bytes([code[0], code[1]]));
             (id.clone(), check(code, None, || format!("importing {}", Self::name(id))))
         });

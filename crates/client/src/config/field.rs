@@ -145,7 +145,7 @@ fn milliseconds(text: &str) -> Option<Duration> {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     let micros: u64 = format!("{part:0<3}").get(..3)?.parse().ok()?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let whole = Some(whole).filter(|_| is_number(whole) && is_number(part))?;
+    let whole = (is_number(whole) && is_number(part)).then_some(whole)?;
     Duration::from_millis(whole.parse().ok()?).checked_add(Duration::from_micros(micros))
 }
 
@@ -158,7 +158,7 @@ mod tests {
         for (text, micros) in
             [("0", 0), ("5", 5_000), ("0.5", 500), ("1.0009", 1_000), ("900000", 900_000_000), ("7.", 0)]
         {
-            let expected = Some(Duration::from_micros(micros)).filter(|_| text != "7.");
+            let expected = (text != "7.").then(|| Duration::from_micros(micros));
             assert_eq!(milliseconds(text), expected, "{text}");
         }
         for text in ["", "-1", "+1", ".5", "1e3", "1.x", "1.5.5", "5ms", "1.é", "99999999999999999999"] {

@@ -239,7 +239,7 @@ impl ConsumerState {
         if broker.was_late && has_records {
             self.overdrawn_by = Some(source);
         }
-        broker.quiet_until = Some(quiet).filter(|_| asked.some_are_full && !has_records);
+        broker.quiet_until = (asked.some_are_full && !has_records).then_some(quiet);
     }
 
     /// Handles a response that is larger than the reserved memory, because one of the requested partitions
@@ -297,7 +297,7 @@ impl ConsumerState {
                 && *replica != source
                 && self.cluster.as_ref().is_some_and(|it| it.brokers.contains_key(replica))
         };
-        let preferred = Some(data.preferred_read_replica).filter(|_| partition.leader_only_until.is_none());
+        let preferred = partition.leader_only_until.is_none().then_some(data.preferred_read_replica);
         if let Some(replica) = preferred.filter(is_near) {
             partition.replica = Some((replica, now + self.client.metadata_max_age));
         }

@@ -76,7 +76,7 @@ impl ConsumerState {
         partition.leadership.leader = None;
         let is_unknown = error.kind() == ErrorKind::UnknownTopic;
         let since = partition.unknown_since.filter(|_| is_unknown).unwrap_or(now);
-        partition.unknown_since = Some(since).filter(|_| is_unknown);
+        partition.unknown_since = is_unknown.then_some(since);
         let patience = if is_unknown { UNKNOWN_MAX.min(self.client.call_timeout) } else { Duration::ZERO };
         if error.kind() != ErrorKind::Retriable && now >= since + patience {
             self.tell(key, error);

@@ -48,9 +48,7 @@ impl Acks {
 
     /// Takes back the acknowledgements from this offset on. Returns `false` after a revocation.
     fn set(&self, offset: i64) -> bool {
-        self.0
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| (it != REVOKED).then_some(offset))
-            .is_ok()
+        self.0.try_update(Ordering::AcqRel, Ordering::Acquire, |it| (it != REVOKED).then_some(offset)).is_ok()
     }
 
     /// `None` after a revocation.

@@ -4,7 +4,7 @@ use std::fs;
 
 use ottla_client::config::Tls;
 use ottla_testing_internal::Authority;
-use pkcs8::{PrivateKeyInfo, pkcs5::pbes2::Parameters};
+use pkcs8::{PrivateKeyInfoRef, pkcs5::pbes2::Parameters};
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 
 use super::*;
@@ -89,9 +89,9 @@ async fn files_work_as_people_save_them_or_the_error_says_why_not() {
         client(&broker).tls(tls.clone().certificate_pem(&file, &file)).connect().await.unwrap();
     }
     let der = PrivateKeyDer::from_pem_slice(pem.as_bytes()).unwrap();
-    let cipher = Parameters::pbkdf2_sha256_aes256cbc(10, b"saltsalt", &[1; 16]).unwrap();
+    let cipher = Parameters::generate_pbkdf2_sha256_aes256cbc(10, b"saltsalt", [1; 16]).unwrap();
     let encrypted =
-        PrivateKeyInfo::try_from(der.secret_der()).unwrap().encrypt_with_params(cipher, "tea").unwrap();
+        PrivateKeyInfoRef::try_from(der.secret_der()).unwrap().encrypt_with_params(cipher, "tea").unwrap();
     let with_key = |key: &[u8]| tls.clone().certificate_pem(&pem, key);
     for tls in [with_key(der.secret_der()), with_key(encrypted.as_bytes()).key_password("tea")] {
         client(&broker).tls(tls).connect().await.unwrap();

@@ -69,7 +69,7 @@ fn remove(map: &mut Map, model: &mut Model, key: u32, random: &mut Rng) {
     // It changes the values, so it shows whether each entry is visited once.
     let matches = |it: &u32, value: &mut u32| {
         *value += 1;
-        it.abs_diff(key) < 80 || *value % 9 == 0
+        it.abs_diff(key) < 80 || value.is_multiple_of(9)
     };
     match random.u32(..400) {
         0 => {

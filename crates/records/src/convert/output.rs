@@ -83,11 +83,11 @@ impl<'a> Output<'a> {
         self.memory.reserve(&mut part, first.len())?;
         part.extend_from_slice(first);
         self.write(&part)?;
-        let parts = rest.chunks_exact(PART_SIZE);
+        let (parts, remainder) = rest.as_chunks::<PART_SIZE>();
         part.clear();
-        part.extend_from_slice(parts.remainder());
+        part.extend_from_slice(remainder);
         self.pending = part;
-        parts.into_iter().try_for_each(|part| self.write(part))
+        parts.iter().try_for_each(|part| self.write(part))
     }
 
     /// Compresses what [`Output::extend`] has left, and returns the same as [`Output::finish`].

@@ -252,10 +252,9 @@ fn xxhash32(bytes: &[u8]) -> u32 {
     const PRIMES: [u32; 5] = [2_654_435_761, 2_246_822_519, 3_266_489_917, 668_265_263, 374_761_393];
     assert!(bytes.len() < 16);
     let mut hash = PRIMES[4].wrapping_add(bytes.len() as u32);
-    let words = bytes.chunks_exact(4);
-    let rest = words.remainder();
+    let (words, rest) = bytes.as_chunks::<4>();
     for word in words {
-        hash = hash.wrapping_add(u32::from_le_bytes(word.try_into().unwrap()).wrapping_mul(PRIMES[2]));
+        hash = hash.wrapping_add(u32::from_le_bytes(*word).wrapping_mul(PRIMES[2]));
         hash = hash.rotate_left(17).wrapping_mul(PRIMES[3]);
     }
     for byte in rest {

@@ -26,7 +26,7 @@ impl Proxies {
         };
         let proxy = |usual| first(&[preferred, &[usual, "ALL_PROXY"]].concat());
         let matcher = Matcher::builder().http(proxy("HTTP_PROXY")).https(proxy("HTTPS_PROXY"));
-        Self(matcher.no(first(&["NO_PROXY"])).build())
+        Self(matcher.no(first(&["NO_PROXY"])).build_lossy())
     }
 
     /// A connector that leads through the proxy, if the variables ask for one. It takes 443 for a missing port.

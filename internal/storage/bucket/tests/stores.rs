@@ -63,7 +63,7 @@ fn a_listing_is_complete_and_in_order_on_every_store() {
             // A new client knows nothing of the order. The first folder must not mislead it about the others.
             let bucket = connect(objects(&store), S3Mock::URL);
             for (folder, keys) in &folders {
-                let after = Some(format!("{folder}{end}")).filter(|_| !end.is_empty());
+                let after = (!end.is_empty()).then(|| format!("{folder}{end}"));
                 let expected = Vec::from_iter(keys.iter().filter(|key| Some(*key) > after.as_ref()).cloned());
                 assert_eq!(list(&bucket, folder, after.as_deref()), expected, "{habits:?} after {after:?}");
             }

@@ -99,7 +99,7 @@ impl Table {
             return String::new();
         }
         let mut grid = comfy_table::Table::new();
-        grid.load_preset(comfy_table::presets::NOTHING);
+        grid.load_style(comfy_table::presets::NOTHING);
         grid.set_header(self.columns.iter().map(|name| name.to_uppercase().replace('_', "-")));
         grid.add_rows(self.rows.iter().map(|row| row.iter().map(Cell::text)));
         if let Some(width) = width {

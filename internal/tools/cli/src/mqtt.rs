@@ -248,7 +248,7 @@ impl Session {
 }
 
 fn local_time(millis: i64) -> Option<String> {
-    let time = Timestamp::from_millisecond(millis).ok()?.to_zoned(TimeZone::system());
+    let time = Timestamp::from_millisecond(millis).ok()?.to_zoned_datetime(TimeZone::system());
     Some(time.strftime("%Y-%m-%dT%H:%M:%S").to_string())
 }
 

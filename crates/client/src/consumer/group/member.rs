@@ -385,7 +385,7 @@ impl Member {
     /// Commits at the interval.
     async fn commit_regularly(&self) -> Infallible {
         if !self.config.auto_commit {
-            return pending().await;
+            pending::<()>().await;
         }
         let mut retries = self.retries("committing");
         loop {

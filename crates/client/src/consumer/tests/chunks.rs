@@ -184,11 +184,7 @@ fn only_complete_batches_count() {
         };
         assert_eq!((came.bytes.len(), came.next, came.fault), (bytes, next, None), "{cut}");
         let header_is_there = (61..first.len()).contains(&cut);
-        assert_eq!(
-            came.cut_off.filter(|_| cut >= 61),
-            Some(first.len()).filter(|_| header_is_there),
-            "{cut}"
-        );
+        assert_eq!(came.cut_off.filter(|_| cut >= 61), header_is_there.then_some(first.len()), "{cut}");
     }
     let mut unknown = second.to_vec();
     unknown[16] = 3;

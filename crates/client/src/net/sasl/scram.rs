@@ -4,8 +4,8 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hmac::{
-    Mac, SimpleHmac,
-    digest::{Digest, core_api::BlockSizeUser},
+    KeyInit, Mac, SimpleHmac,
+    digest::{Digest, block_api::BlockSizeUser},
 };
 use ottla_lean::task::spawn_blocking;
 use ottla_protocol::ErrorCode;

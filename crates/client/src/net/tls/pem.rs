@@ -2,7 +2,7 @@
 //! out, indented, between other text, in UTF-16, or in DER. Errors quote nothing from a file.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use pkcs8::EncryptedPrivateKeyInfo;
+use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 const OLD_ENCRYPTION: &str =
@@ -17,7 +17,7 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, &'stat
 /// The first private key.
 pub fn private_key(bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, &'static str> {
     let mut der = sections(bytes, "PRIVATE KEY")?.into_iter().next().ok_or("has no private key")?;
-    if let Ok(encrypted) = EncryptedPrivateKeyInfo::try_from(&der[..]) {
+    if let Ok(encrypted) = EncryptedPrivateKeyInfoRef::try_from(&der[..]) {
         encrypted.encryption_algorithm.pbes2().ok_or(OLD_ENCRYPTION)?;
         let decrypted = encrypted.decrypt(password.ok_or("has an encrypted key: set ssl.key.password")?);
         der = decrypted.map_err(|_| "has a key that ssl.key.password does not decrypt")?.as_bytes().to_vec();

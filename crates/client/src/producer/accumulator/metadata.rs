@@ -188,7 +188,8 @@ impl Accumulator {
             let topic = &self.topics[*topic];
             let oldest = topic.pending.front()?;
             let is_late = oldest.since.saturating_add(MISSING_AFTER) <= now;
-            Some((topic.name.clone(), topic.missing_for(&oldest.record)?)).filter(|_| is_late)
+            let missing = topic.missing_for(&oldest.record)?;
+            is_late.then(|| (topic.name.clone(), missing))
         })
     }
 

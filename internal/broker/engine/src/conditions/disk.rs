@@ -18,7 +18,7 @@ pub(super) async fn measure(monitor: &Monitor) {
     match &answer {
         Ok(disk) => {
             // The storage has its own conditions for a full disk.
-            let disk = Some(disk).filter(|_| !monitor.env.storage.metrics().is_disk_full);
+            let disk = (!monitor.env.storage.metrics().is_disk_full).then_some(disk);
             monitor.set_case(&DISK_ALMOST_FULL, disk.and_then(|it| few_bytes(monitor, &it.dir)));
             monitor.set_case(&FEW_INODES, disk.and_then(few_inodes));
         }

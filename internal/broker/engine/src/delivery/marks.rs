@@ -39,7 +39,7 @@ impl Mark {
         for part in parts {
             let words = part.as_ref().strip_prefix(HANDLED).unwrap_or_default().split_ascii_whitespace();
             let numbers = Vec::from_iter(words.map_while(|it| it.parse::<i64>().ok().filter(|it| *it > 0)));
-            let ranges = numbers.chunks_exact(2).scan(0_i64, |end, pair| {
+            let ranges = numbers.as_chunks::<2>().0.iter().scan(0_i64, |end, pair| {
                 let start = end.checked_add(pair[0])?;
                 *end = start.checked_add(pair[1])?;
                 Some(start..*end)

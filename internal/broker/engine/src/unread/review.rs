@@ -214,7 +214,10 @@ impl<'a> Reviewer<'a> {
                     continue;
                 }
                 let notes = deletion_notes(&**log);
-                taken += Some(notes.take_count_of_disk_limit()).filter(|_| notes.is_protected()).unwrap_or(0);
+                let count = notes.take_count_of_disk_limit();
+                if notes.is_protected() {
+                    taken += count;
+                }
                 let start = log.bounds().log_start;
                 if start.0 > 0 {
                     pass.deleted.insert(log.id(), (losses::counted_start(env, log.id()).min(start), start));

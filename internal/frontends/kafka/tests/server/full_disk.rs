@@ -52,7 +52,7 @@ impl SmallDisk {
 
     fn resize(&self, from: u64, to: u64) -> io::Result<()> {
         let resized = |used: u64| (to <= from || used + to - from <= self.capacity).then(|| used + to - from);
-        let done = self.used.fetch_update(Ordering::SeqCst, Ordering::SeqCst, resized);
+        let done = self.used.try_update(Ordering::SeqCst, Ordering::SeqCst, resized);
         done.map(drop).map_err(|_| io::ErrorKind::StorageFull.into())
     }
 }

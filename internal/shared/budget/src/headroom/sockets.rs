@@ -60,7 +60,7 @@ impl SocketShare {
         let (own, pool) = (own_bytes(host), (host / 16).max(host.saturating_sub(SMALL_HOST_BYTES) / 4));
         let (before, wanted) = (self.borrowed, bytes.saturating_sub(own));
         if wanted != before {
-            let _ = sockets.lent.fetch_update(Relaxed, Relaxed, |lent| {
+            let _ = sockets.lent.try_update(Relaxed, Relaxed, |lent| {
                 self.borrowed = wanted.min(before + pool.saturating_sub(lent));
                 Some(lent - before + self.borrowed)
             });

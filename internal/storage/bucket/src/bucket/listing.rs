@@ -50,7 +50,7 @@ impl Iterator for Listing {
                 Ok(page) => page,
                 Err(error) => return Some(Err(error)),
             };
-            self.prefix = Some(prefix).filter(|_| page.more != MoreKeys::None);
+            self.prefix = (page.more != MoreKeys::None).then_some(prefix);
             (self.after, self.page) = (page.keys.last().cloned(), page.keys.into_iter());
         }
         self.page.next().map(Ok)

@@ -195,7 +195,7 @@ impl Claim {
     pub fn watch(&self) -> Result<(), ClaimError> {
         match self
             .quick_watches_left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
         {
             Ok(_) => self.refuse_successor(&self.note(), &self.bucket),
             Err(_) => self.confirm(),

@@ -112,7 +112,7 @@ pub(super) fn run(shared: &Shared, directory: &(Environment, PathBuf)) {
             shared.capture.has_changes();
         }
         pause = pause.saturating_sub(shared.now() - began);
-        cutter.publish(Some(request).filter(|_| !has_backlog), error.as_ref());
+        cutter.publish((!has_backlog).then_some(request), error.as_ref());
     }
 }
 

@@ -218,7 +218,7 @@ async fn dumps_and_reads_are_whole_while_objects_come_move_and_go() {
     store.put(0..2, HOUR).await;
     let (newest, mut copies) = (Cell::new(1), Vec::new());
     let write = async {
-        for number in 2.. {
+        for number in 2..u32::MAX {
             store.put(number..number + 1, HOUR).await;
             store.delete(number - 1..number).await;
             store.make_overdue().await;

@@ -124,7 +124,7 @@ pub(crate) fn put_entry(aborted: &Aborted, out: &mut impl BufMut) {
 
 /// Decodes the whole entries in `bytes`.
 pub fn entries(bytes: &[u8]) -> impl Iterator<Item = Aborted> {
-    bytes.chunks_exact(TXN_ENTRY).map(|entry| {
+    bytes.as_chunks::<TXN_ENTRY>().0.iter().map(|entry| {
         let mut numbers = &entry[2..];
         Aborted {
             producer_id: ProducerId(numbers.get_i64()),

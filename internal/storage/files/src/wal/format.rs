@@ -220,7 +220,7 @@ impl RecordHeader {
         out[24..32].copy_from_slice(&self.lsn.to_le_bytes());
         out[32..36].copy_from_slice(&self.entries.to_le_bytes());
         out[36..RECORD_FIXED].fill(0);
-        for (slot, entry) in out[RECORD_FIXED..end].chunks_exact_mut(ENTRY_LEN).zip(entries) {
+        for (slot, entry) in out[RECORD_FIXED..end].as_chunks_mut::<ENTRY_LEN>().0.iter_mut().zip(entries) {
             encode_entry(entry.borrow(), slot);
         }
         out[end..].fill(0);
@@ -270,7 +270,9 @@ impl RecordHeader {
             Entry::LogStart { .. } => true,
         };
         header[RECORD_FIXED..]
-            .chunks_exact(ENTRY_LEN)
+            .as_chunks::<ENTRY_LEN>()
+            .0
+            .iter()
             .map(|slot| decode_entry(slot).filter(sensible))
             .collect()
     }

@@ -42,7 +42,7 @@ impl CacheAllowance {
     /// Counts bytes that a consumer has read. Network threads call this, so it takes no lock.
     pub(super) fn refill(&self, bytes: u64) {
         let lower = |spent: u64| (spent > 0 && bytes > 0).then(|| spent.saturating_sub(bytes));
-        let _ = self.spent_bytes.fetch_update(Relaxed, Relaxed, lower);
+        let _ = self.spent_bytes.try_update(Relaxed, Relaxed, lower);
     }
 }
 

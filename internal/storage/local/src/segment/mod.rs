@@ -154,7 +154,8 @@ impl Segment {
 
     /// Keeps the segment from being retired. `None` if it already is.
     pub(crate) fn hold_names(&self) -> Option<MutexGuard<'_, ()>> {
-        Some(self.names.lock()).filter(|_| self.retired.get().is_none())
+        let names = self.names.lock();
+        self.retired.get().is_none().then_some(names)
     }
 
     /// Whether the limit for the whole disk has failed to copy its end.

@@ -211,7 +211,7 @@ impl Pool {
         }
         let most = self.limit() / PASSING_SHARE;
         let pass = |passed: usize| passed.checked_add(bytes).filter(|passed| *passed <= most);
-        self.passed.fetch_update(Ordering::SeqCst, Ordering::SeqCst, pass).is_ok()
+        self.passed.try_update(Ordering::SeqCst, Ordering::SeqCst, pass).is_ok()
     }
 
     fn tell_waiting(&self, is_waiting: bool) {

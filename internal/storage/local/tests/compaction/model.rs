@@ -204,7 +204,10 @@ impl Model {
             *sequence += i32::from(count);
         }
         let new = Vec::from_iter((0..count).map(|_| Entry {
-            key: Some(self.below(20)).filter(|_| self.below(60) > 0),
+            key: {
+                let key = self.below(20);
+                (self.below(60) > 0).then_some(key)
+            },
             value: Some(self.below(250)).filter(|value| *value < 200),
             time: TimestampMs(to.clock.wall().0 - i64::from(self.below(200))),
         }));

@@ -136,7 +136,7 @@ fn check_indexes(disk: &Arc<dyn Disk>, id: u64) -> Result<(), String> {
         if log.len() as u64 - before > gap_max {
             return Err(wrong(format!("it ends at {before} of {}", log.len())));
         }
-        let newest = times.chunks_exact(12).next_back().map(|entry| {
+        let newest = times.as_chunks::<12>().0.last().map(|entry| {
             (
                 i64::from_be_bytes(entry[..8].try_into().unwrap()),
                 u32::from_be_bytes(entry[8..].try_into().unwrap()),

@@ -86,7 +86,7 @@ impl StateError {
     /// Converts an SQLite error on this file.
     pub(super) fn of(path: &Path, error: &rusqlite::Error) -> Self {
         let path = path.to_path_buf();
-        let extended = error.sqlite_error().map(|error| error.extended_code);
+        let extended = error.sqlite_error().map(|error| error.extended_code.get());
         match error.sqlite_error_code() {
             _ if extended == Some(SQLITE_IOERR_DATA) => Self::of_request(&path, RequestError::BadPage),
             Some(code) if is_damage(code) || extended == Some(SQLITE_IOERR_CORRUPTFS) => {
@@ -148,7 +148,7 @@ impl From<rusqlite::Error> for RequestError {
     /// An error is fatal unless it is known to leave the database unchanged. After a failed sync, nobody
     /// knows what the disk holds.
     fn from(error: rusqlite::Error) -> Self {
-        match error.sqlite_error().map(|error| error.extended_code) {
+        match error.sqlite_error().map(|error| error.extended_code.get()) {
             // The connections share memory through a file. If that file cannot grow, nothing was written yet.
             Some(SQLITE_IOERR_SHMSIZE) => return Self::Full,
             Some(SQLITE_IOERR_WRITE) if is_over_quota() => return Self::Full,

@@ -260,7 +260,7 @@ fn delete_topic(it: &mut Asking<'_>, by_id: bool) -> Answer {
         request.topic_names = vec![it.topic()];
     } else {
         let (name, topic_id) = if by_id { it.topic_from(6) } else { (it.topic(), Default::default()) };
-        let name = Some(name).filter(|_| !by_id);
+        let name = (!by_id).then_some(name);
         request.topics = vec![DeleteTopicState { name, topic_id, ..DeleteTopicState::default() }];
     }
     Some(it.call(&request).responses[0].error_code)
