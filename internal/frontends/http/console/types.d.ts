@@ -221,10 +221,3 @@ type Connection = {
   bytes_out_rate: number;
   bytes_held: number;
 };
-
-/** The scripts in `vendor/` define these. */
-interface Window {
-  preact: typeof import("preact");
-  preactHooks: typeof import("preact/hooks");
-  htm: typeof import("htm").default;
-}

@@ -93,7 +93,7 @@ export function* withMatches(pieces, text, matches) {
   let passed = 0;
   for (const piece of pieces) {
     const end = piece.start + piece.source.length;
-    for (let start = piece.start; start < end; ) {
+    for (let start = piece.start; start < end;) {
       while ((edges[passed] ?? Infinity) <= start) passed++;
       const isWhole = piece.text !== piece.source;
       const next = isWhole ? end : Math.min(end, edges[passed] ?? end);

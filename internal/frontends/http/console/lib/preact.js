@@ -1,19 +1,28 @@
-// Preact and htm as one module. index.html loads their UMD builds, because the module build of the hooks
-// needs an inline import map, which the content policy forbids.
+// Preact and htm as one module.
 
+import htm from "../vendor/htm/htm.js";
+import { h, options, render } from "../vendor/preact/preact.js";
 import { undisguised } from "./format.js";
 
 /** The attributes that people read. Links and the values of fields keep their exact text, because they are sent back. */
 const LABELS = ["title", "aria-label", "placeholder", "label", "alt", "data-title"];
 
-export const { h, render } = window.preact;
-export const { useEffect, useErrorBoundary, useId, useLayoutEffect, useMemo, useRef, useState } = window.preactHooks;
+export {
+  useEffect,
+  useErrorBoundary,
+  useId,
+  useLayoutEffect,
+  useMemo,
+  useRef,
+  useState,
+} from "../vendor/preact/hooks.js";
+export { h, render };
 
 /** Builds elements from a template. Interpolated strings become text, never markup. */
-export const html = window.htm.bind(h);
+export const html = htm.bind(h);
 
 // Preact calls this for every node that it creates, so no page can forget it.
-window.preact.options.vnode = (/** @type {{type: unknown, props: unknown}} */ node) => {
+options.vnode = (/** @type {{type: unknown, props: unknown}} */ node) => {
   // A text node has its text in place of properties.
   if (typeof node.props === "string") node.props = undisguised(node.props);
   if (typeof node.type !== "string") return;

@@ -140,7 +140,7 @@ function Readers({ topic }) {
   return data?.total ? data.items.map((it) => html`<div>${groupLink(it.id)}</div>`) : "–";
 }
 
-/** @param {{view: keyof VIEWS}} props */
+/** @param {{view: keyof typeof VIEWS}} props */
 function Lists({ view }) {
   const dialog = useDialog();
   const mayAbort = useMay("TRANSACTIONAL_ID")("WRITE");
@@ -243,7 +243,7 @@ const abort = (dialog, id, start) =>
 async function startOf({ id, topic, partition, first_offset }) {
   /** @type {Transaction} */
   const { started } = await call("GET", path`transactions/${id ?? ""}`);
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     /** @type {List<OpenTransaction>} */
     const { items } = await call("GET", withQuery("open-transactions", { topic, offset }));
     if (items.some((it) => it.partition === partition && it.first_offset === first_offset)) return started;

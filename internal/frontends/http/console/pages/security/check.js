@@ -10,7 +10,7 @@ import { Table } from "../../widgets/table.js";
 import { OPERATIONS, RESOURCE_TYPES, RULES, resource } from "./rules.js";
 
 /**
- * @typedef {{allowed: boolean, reason: keyof REASONS, rule?: import("./rules.js").Rule | null,
+ * @typedef {{allowed: boolean, reason: keyof typeof REASONS, rule?: import("./rules.js").Rule | null,
  *   resource_type?: string, name?: string}} Decision
  */
 

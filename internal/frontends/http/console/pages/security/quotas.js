@@ -76,7 +76,7 @@ export function Quotas() {
 function QuotaForm({ given }) {
   const initial = { quota: given?.quota ?? "producer_byte_rate", value: String(given?.value ?? "") };
   const { values, bind } = useFields({ ...initial, user: "", client_id: "", ip: "" });
-  /** @type {(keyof PARTS)[]} */
+  /** @type {(keyof typeof PARTS)[]} */
   const parts = values.quota === "connection_creation_rate" ? ["ip"] : ["user", "client_id"];
   async function save() {
     const filled = parts.filter((part) => values[part].trim());
