@@ -92,6 +92,17 @@ jobs:
         with:
           path: target/assets
           merge-multiple: true
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
+          package-manager-cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - name: Build the packages for tests from the tested binaries
         run: |
           for archive in target/assets/ottla-*.tar.gz; do
@@ -174,12 +185,13 @@ jobs:
       # The registries come last, so that a missing token or an outage there does not hold back the release.
       - uses: actions/setup-node@v5
         with:
+          node-version: 26
           registry-url: https://registry.npmjs.org
           package-manager-cache: false
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - name: Publish the packages for tests
         env:
           TWINE_USERNAME: __token__

@@ -1,7 +1,5 @@
 """Runs `ottla serve --temporary`, and calls the routes of its faults."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess
@@ -9,7 +7,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import Any, Literal
+from typing import Any, Literal, Self
 from urllib.parse import quote, urlsplit
 
 from ._binary import OttlaError, find_binary
@@ -97,7 +95,7 @@ class Broker:
         self.bootstrap, self.http, self.mqtt = addresses["bootstrap"], addresses["http"] or "", addresses["mqtt"] or ""
         self.brokers = {broker["id"]: broker["address"] for broker in addresses["brokers"]}
 
-    def __enter__(self) -> Broker:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,8 +1,5 @@
 """The fixture `kafka`. pytest finds this module through the wheel's entry point."""
 
-# Versions of pytest before 7 lack the names in the annotations, and load this module for every run.
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

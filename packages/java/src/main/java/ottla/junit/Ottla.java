@@ -2,9 +2,7 @@ package ottla.junit;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import java.io.BufferedReader;
 import java.io.IOException;
-import java.io.InputStreamReader;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -56,15 +54,12 @@ public final class Ottla implements AutoCloseable {
     private static String readAddresses(Process process) throws IOException {
         CompletableFuture<Boolean> isLate = new CompletableFuture<>();
         isLate.completeOnTimeout(true, PATIENCE, TimeUnit.SECONDS)
-                .thenAccept(
-                        late -> {
-                            if (late) {
-                                process.destroyForcibly();
-                            }
-                        });
-        String line =
-                new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8))
-                        .readLine();
+                .thenAccept(late -> {
+                    if (late) {
+                        process.destroyForcibly();
+                    }
+                });
+        String line = process.inputReader(UTF_8).readLine();
         isLate.complete(false);
         if (line != null && !Json.text(line, "bootstrap").isEmpty()) {
             return line;

@@ -23,9 +23,7 @@ final class OttlaExtension implements ParameterResolver {
         List<String> flags = new ArrayList<>();
         int brokers = addFlags(context, flags);
         flags.add("--brokers=" + brokers);
-        return context.getStore(NAMESPACE)
-                .getOrComputeIfAbsent(flags, Stored::new, Stored.class)
-                .broker;
+        return context.getStore(NAMESPACE).computeIfAbsent(flags, Stored::new, Stored.class).broker;
     }
 
     /** A test has the options of its classes, and then its own. Returns the number of brokers. */
@@ -47,7 +45,7 @@ final class OttlaExtension implements ParameterResolver {
         return own.brokers() == 0 ? brokers : own.brokers();
     }
 
-    /** Before version 5.13, JUnit closes only a {@code CloseableResource}. */
+    /** A setting of JUnit can make it close only a {@code CloseableResource}. */
     @SuppressWarnings("deprecation")
     private static final class Stored
             implements AutoCloseable, ExtensionContext.Store.CloseableResource {
