@@ -35,7 +35,7 @@ class Broker:
         self.directory = directory
         self.ca, self.certificate, self.key = (str(directory / name) for name in ("ca.crt", "broker.crt", "broker.key"))
         request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2".split()
-        run(*request, "-subj", "/CN=authority", "-keyout", f"{directory}/ca.key", "-out", self.ca)
+        run(*request, "-subj", "/CN=authority", "-keyout", f"{directory}/ca.key", "-out", self.ca, "-addext", "keyUsage=keyCertSign")
         run(*request, "-subj", "/CN=broker", "-keyout", self.key, "-out", self.certificate, "-CA", self.ca, "-CAkey", f"{directory}/ca.key",
             "-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1")
         self.command = self.configure_ottla() if kind == "ottla" else self.configure_mosquitto()
