@@ -53,7 +53,7 @@ class Cluster:
 
     def leaders(self) -> set[tuple[str, int, str]]:
         address = self.addresses[min(self.brokers)]
-        return {(topic, *it) for topic in self.topics for it in wire.leaders(address, "", topic).items()}
+        return {(topic, partition, leader) for topic in self.topics for partition, leader in wire.leaders(address, "", topic).items()}
 
     @contextmanager
     def event(self, name: str) -> Iterator[None]:

@@ -120,11 +120,10 @@ public class Share {
                 // Only Ottla copies the record's own headers.
                 letters.forEach(letter -> letter.headers().remove("own"));
                 // Only Ottla identifies the job of a letter without a copy.
-                letters.forEach(
-                        letter ->
-                                letter.headers()
-                                        .remove("__dlq.errors.topic.id")
-                                        .remove("__dlq.errors.timestamp"));
+                letters.forEach(letter ->
+                        letter.headers()
+                                .remove("__dlq.errors.topic.id")
+                                .remove("__dlq.errors.timestamp"));
                 letters.forEach(letter -> System.out.println(content(letter)));
                 left -= letters.count();
             }
