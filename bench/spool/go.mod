@@ -1,6 +1,6 @@
 module bench/spool
 
-go 1.22
+go 1.27.0
 
 require go.uber.org/zap v1.28.0
 

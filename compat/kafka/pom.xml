@@ -8,7 +8,7 @@
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <kafka.version>4.4.0</kafka.version>
-    <log4j.version>2.25.4</log4j.version>
+    <log4j.version>2.26.1</log4j.version>
   </properties>
   <dependencies>
     <dependency>
@@ -48,9 +48,9 @@
     </dependency>
   </dependencies>
   <profiles>
-    <profile> <!-- connect-file 4.4.0 could not be fetched, and 4.3.1 does not load in a newer worker. -->
+    <profile>
       <id>file-connectors</id>
-      <activation><property><name>kafka.version</name><value>4.3.1</value></property></activation>
+      <activation><property><name>kafka.version</name><value>4.4.0</value></property></activation>
       <dependencies>
         <dependency>
           <groupId>org.apache.kafka</groupId>

@@ -65,9 +65,9 @@ broker_jars() {  # NAME VERSION
   needs_jars "$1" "$here/../kafka/pom.xml" "$CACHE/kafka/libs-$2" -Dkafka.version="$2"
 }
 
-# Kafka Connect with its file connectors, in $libs. ../kafka/pom.xml says why this is not the default version.
+# Kafka Connect with its file connectors, in $libs.
 file_connector_libs() {  # NAME
-  broker_jars "$1" 4.3.1; libs=$CACHE/kafka/libs-4.3.1
+  broker_jars "$1" 4.4.0; libs=$CACHE/kafka/libs-4.4.0
 }
 
 # The jars of SUITE/pom.xml, in $jars.
@@ -120,15 +120,23 @@ kgo_module() {  # NAME of the suite
   module=$CACHE/kgo; mkdir -p "$module"; cd "$module" || exit 1
   if [ ! -f go.sum ]; then
     rm -f go.mod
-    why=$({ go mod init compat && timeout 600 go get -t github.com/twmb/franz-go/pkg/kgo@v1.22.2; } 2>&1) ||
+    why=$({ go mod init compat && timeout 600 go get -t github.com/twmb/franz-go/pkg/kgo@v1.22.6; } 2>&1) ||
       missing "$1: its modules cannot be fetched: $(tail -1 <<< "$why")"
   fi
+}
+
+# Finds an interpreter for libraries that do not run on the current Python, and leaves it in $old_python.
+needs_old_python() {  # NAME
+  for old_python in python3.11 python3.10 python3.9; do
+    if "$old_python" -c 'import ensurepip' 2>/dev/null; then return; fi
+  done
+  missing "$1: it needs Python 3.9 to 3.11 with venv"
 }
 
 # aiokafka and confluent-kafka, in the virtual environment $venv.
 python_clients() {  # NAME of the suite
   local packages why
-  venv=$CACHE/venv packages=(aiokafka==0.14.0 cramjam==2.14.0 confluent-kafka==2.16.1)
+  venv=$CACHE/venv packages=(aiokafka==0.15.0 cramjam==2.16.0 confluent-kafka==2.16.2)
   if ! "$venv/bin/python" -c 'import aiokafka, cramjam, confluent_kafka' 2>/dev/null; then
     why=$({ python3 -m venv "$venv" && timeout 600 "$venv/bin/pip" install -q "${packages[@]}"; } 2>&1) ||
       missing "$1: its packages cannot be installed: $(tail -1 <<< "$why")"

@@ -1,5 +1,5 @@
 module compat/mqtt
 
-go 1.26.8
+go 1.27.0
 
 require github.com/eclipse/paho.golang v0.24.0

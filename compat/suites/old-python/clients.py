@@ -71,7 +71,7 @@ def confluent(version: str, python: str, fallback: Optional[str], message: int) 
                   codecs=("gzip", "snappy") if aborts else ("gzip", "snappy", "lz4"), message=message, groups=fallback != "0.8.2")
 
 
-MODERN = Client("confluent-kafka 2.16.1", "{}.{}".format(*sys.version_info), "confluent.py", ("confluent-kafka==2.16.1",))
+MODERN = Client("confluent-kafka 2.16.2", "{}.{}".format(*sys.version_info), "confluent.py", ("confluent-kafka==2.16.2",))
 CLIENTS = [
     *(Client(f"kafka-python {v}", "2.7", "kafka_simple.py", (f"kafka-python=={v}", "six", "python-snappy==0.6.0"),
              codecs=("gzip", "snappy"), message=0, groups=False, keys=False) for v in ("0.9.2", "0.9.5")),

@@ -19,7 +19,7 @@ from views import COMMITTED, UNCOMMITTED, VIEW, View
 Command = Callable[[], list[str]]
 BOTH = (UNCOMMITTED, COMMITTED)
 KAFKA_PYTHON = Client("kafka-python 2.2.15", MODERN.python, "kafka_python.py", ("kafka-python==2.2.15",))
-AIOKAFKA = Client("aiokafka 0.14.0", MODERN.python, "aio.py", ("aiokafka==0.14.0",))
+AIOKAFKA = Client("aiokafka 0.15.0", MODERN.python, "aio.py", ("aiokafka==0.15.0",))
 
 side = Side("broker", "Ottla", http=True)
 address = side.addresses[0]
@@ -139,10 +139,10 @@ for release in JAVA, "2.4.1", "2.0.1", "1.1.1", "0.11.0.3", "0.10.2.2", "0.10.0.
         reads(f"Java {release}", partial(build, "java_program", release, "mirror/Read.java"), levels)
     is_refused(f"Java {release}", lambda: [*build("java_program", release, "old-java/Produce.java"), address, VIEW, "none"])
 
-for name, library in ("franz-go", "franz-go"), ("sarama 1.61", "sarama"):
+for name, library in ("franz-go", "franz-go"), ("sarama 1.63", "sarama"):
     reads(name, lambda: [*build("go_program", "compaction/go", "../../mirror/read.go"), library])
 security_driver("franz-go", "go_program", "security/go", "./franz")
-security_driver("sarama 1.61", "go_program", "security/go", "./sarama")
+security_driver("sarama 1.63", "go_program", "security/go", "./sarama")
 for release in "1.26", "1.19":
     name, sarama = f"sarama {release}", ("go_program", "security/go", "./sarama", release)
     reads(name, lambda: [*task("consume", address, VIEW, 1000, f"sarama-{release}"), *build(*sarama)], (UNCOMMITTED,))
@@ -169,7 +169,7 @@ for client in MODERN, AIOKAFKA, KAFKA_PYTHON, *CLIENTS:
 reads("kafkajs", partial(build, "kafkajs_program", "mirror/read.js"))
 security_driver("kafkajs", "kafkajs_program", "security/kafkajs.js")
 
-for name, admin in (f"Java {JAVA}", own_java), ("franz-go", franz_go), ("sarama 1.61", partial(own_go, "sarama")):
+for name, admin in (f"Java {JAVA}", own_java), ("franz-go", franz_go), ("sarama 1.63", partial(own_go, "sarama")):
     check(f"{name} creates an ordered topic", creates, f"by-{name.split()[0]}", lambda *topics: succeed([*admin(), "create", address, *topics]))
 check(f"{MODERN.name} creates an ordered topic", creates, "by-librdkafka", lambda topic, name: create(side, topic, 3, {"order.view": name}))
 check(f"{KAFKA_PYTHON.name} creates an ordered topic", creates, "by-kafka-python", partial(create_with_kafka_python, KAFKA_PYTHON))

@@ -58,7 +58,7 @@ LIBRARIES = {
     "Java": Library(),
     "confluent-kafka": Library(),
     "franz-go": Library(),
-    "sarama 1.61": Library(with_handshake_0=PASSWORDS),
+    "sarama 1.63": Library(with_handshake_0=PASSWORDS),
     "sarama 1.26": Library(with_handshake_0=("PLAIN",), reauthenticates=False),
     "sarama 1.19": Library(mechanisms=(), with_handshake_0=("PLAIN",), reauthenticates=False),
     "kafkajs": Library(),

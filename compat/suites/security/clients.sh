@@ -54,7 +54,7 @@ programs() {
 client Java java_driver
 client confluent-kafka confluent_driver
 client franz-go go_driver franz
-client "sarama 1.61" go_driver sarama
+client "sarama 1.63" go_driver sarama
 client "sarama 1.26" go_driver sarama 1.26
 client "sarama 1.19" go_driver sarama 1.19
 client kafkajs kafkajs_driver
