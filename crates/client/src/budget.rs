@@ -5,11 +5,11 @@
 //! half. Otherwise a program that consumes, transforms and produces records could deadlock.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     task::{Context, Poll, Waker},
 };
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -33,7 +33,7 @@ struct Parts {
     /// The number of large batches that wait for space. No other fetch may reserve memory while there is one.
     claims: usize,
     /// The senders that wait for space, by account and in order of arrival.
-    waiting: SortedMap<Account, SortedMap<Ticket, Waiting>>,
+    waiting: BTreeMap<Account, BTreeMap<Ticket, Waiting>>,
     last_ticket: u64,
     /// Incremented when all waiting senders should try again.
     rounds: u64,
@@ -66,7 +66,7 @@ impl Parts {
     /// The wakers to call now: the first sender of each account, if its bytes fit.
     fn ready(&mut self) -> Vec<Waker> {
         let Self { accounts, waiting, .. } = self;
-        let first = |(account, waiting): (&Account, &mut SortedMap<Ticket, Waiting>)| {
+        let first = |(account, waiting): (&Account, &mut BTreeMap<Ticket, Waiting>)| {
             let mut first = waiting.first_entry()?;
             let Waiting { bytes, batch, waker } = first.get_mut();
             if accounts.may_take(*account, *bytes, *batch) { waker.take() } else { None }
@@ -89,7 +89,7 @@ impl Ready {
 impl Budget {
     /// A budget of `total` bytes.
     pub(crate) fn new(total: usize) -> Self {
-        let (accounts, waiting) = (Accounts::new(total), SortedMap::new());
+        let (accounts, waiting) = (Accounts::new(total), BTreeMap::new());
         let parts = Parts {
             producers: 0,
             consumers: 0,

@@ -1,7 +1,7 @@
 //! The coordinator of a group or transactional id: finding it, sending requests to it, and the offsets of a group.
 
 use std::{
-    pin::Pin,
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::{Erased, SortedMap, boxed};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -28,7 +27,7 @@ use crate::{
     jitter::Jitter,
     kafka::{Kafka, Whom},
     net::{
-        call::{Call, Request},
+        call::Request,
         cluster_id::{self, Incarnation},
         pool::Purpose,
         versions::{Wanted, api_name},
@@ -42,10 +41,7 @@ pub(crate) const STABLE_FROM: i16 = 7;
 const COMMIT_BY_ID_FROM: i16 = 10;
 
 /// Values by topic and partition.
-pub(crate) type ByPartition<T> = SortedMap<(Arc<str>, i32), T>;
-
-/// One attempt of a call. The type of its result is erased.
-type Attempt<'a> = Pin<Box<dyn Future<Output = Result<Erased, Error>> + Send + Sync + 'a>>;
+pub(crate) type ByPartition<T> = BTreeMap<(Arc<str>, i32), T>;
 
 /// The kinds of coordinators, with their numbers in the protocol.
 #[derive(Clone, Copy)]
@@ -87,7 +83,7 @@ pub(crate) struct Coordinator {
 /// The ids of the topics in a commit, as far as they are known.
 #[derive(Default)]
 pub(crate) struct CommitIds {
-    pub(crate) by_name: SortedMap<Arc<str>, [u8; 16]>,
+    pub(crate) by_name: BTreeMap<Arc<str>, [u8; 16]>,
     /// Whether the commit must not use names, because nobody has checked which topics have them now.
     pub(crate) are_required: bool,
 }
@@ -204,26 +200,15 @@ impl Coordinator {
         request: impl Fn(i16) -> R + Send + Sync,
         code: fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
-        self.ask_erased(purpose, wanted.into(), &request, &|it| code(it.get())).await.map(Erased::take)
-    }
-
-    #[boxed(Sync)]
-    async fn ask_erased(
-        &self,
-        purpose: Purpose,
-        wanted: Wanted,
-        call: &dyn Call,
-        code: &(dyn Fn(&Erased) -> ErrorCode + Sync),
-    ) -> Result<Erased, Error> {
         let kafka = self.kafka.bound_to(self.incarnation());
         let broker = self.find_in(&kafka).await?;
         let wait = if let Purpose::Rebalance(_, wait) = purpose { wait } else { Duration::ZERO };
         let deadline = Instant::now() + wait + self.attempt_timeout;
-        let error = match kafka.ask_erased(purpose, broker, wanted, call, deadline).await {
+        let error = match kafka.ask_on(purpose, broker, wanted, request, deadline).await {
             Ok(answer) => match code(&answer) {
                 code @ (ErrorCode::NOT_COORDINATOR
                 | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => self.refusal_of(call.api().name, code, None),
+                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => self.refusal_of(api_name::<R>(), code, None),
                 _ => return Ok(answer),
             },
             Err(error) => error,
@@ -240,25 +225,11 @@ impl Coordinator {
     ///
     /// # Errors
     /// The attempt's error, or `Timeout` at the deadline.
-    pub(crate) async fn retry<T, F>(
+    pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         &self,
         deadline: Instant,
-        attempt: impl Fn() -> F + Sync,
-    ) -> Result<T, Error>
-    where
-        T: Send + Sync + 'static,
-        F: Future<Output = Result<T, Error>> + Send + Sync,
-    {
-        let attempt = || -> Attempt<'_> { Box::pin(async { attempt().await.map(Erased::new) }) };
-        self.retry_erased(deadline, &attempt).await.map(Erased::take)
-    }
-
-    #[boxed(Sync)]
-    async fn retry_erased<'a>(
-        &'a self,
-        deadline: Instant,
-        attempt: &(dyn Fn() -> Attempt<'a> + Sync),
-    ) -> Result<Erased, Error> {
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Error> {
         let runtime = &self.kafka.running()?.runtime;
         let (incarnation, mut last) = (self.incarnation(), None);
         let attempts = async {
@@ -297,7 +268,6 @@ impl Coordinator {
     ///
     /// # Errors
     /// The same as [`ask`](Self::ask), and the error of the group or of any partition.
-    #[boxed(Sync)]
     pub(crate) async fn commits(
         &self,
         partitions: Option<&[(Arc<str>, i32)]>,
@@ -308,7 +278,6 @@ impl Coordinator {
     }
 
     /// The same with the leader epoch of each commit that has one.
-    #[boxed(Sync)]
     pub(crate) async fn commits_with_epochs(
         &self,
         partitions: Option<&[(Arc<str>, i32)]>,
@@ -355,7 +324,6 @@ impl Coordinator {
     ///
     /// # Errors
     /// The same as [`ask`](Self::ask).
-    #[boxed(Sync)]
     pub(crate) async fn commit(
         &self,
         member: &Identity,
@@ -365,7 +333,6 @@ impl Coordinator {
     }
 
     /// The same with the leader epochs and topic ids that are known. Newer brokers refuse the offsets of a topic with another id.
-    #[boxed(Sync)]
     pub(crate) async fn commit_with_epochs(
         &self,
         member: &Identity,
@@ -381,7 +348,6 @@ impl Coordinator {
     }
 
     /// The same with metadata.
-    #[boxed(Sync)]
     pub(crate) async fn commit_with_metadata(
         &self,
         member: &Identity,
@@ -437,7 +403,7 @@ impl Coordinator {
             ErrorKind::UnsupportedVersion if topic_ids.are_required => error.with_kind(ErrorKind::Retriable),
             _ => error,
         })?;
-        let names: SortedMap<_, _> = topic_ids.by_name.iter().map(|(name, id)| (id, name)).collect();
+        let names: BTreeMap<_, _> = topic_ids.by_name.iter().map(|(name, id)| (id, name)).collect();
         // A partition that the response leaves out has failed.
         let mut codes: ByPartition<_> =
             offsets.keys().map(|key| (key.clone(), ErrorCode::UNKNOWN_SERVER_ERROR)).collect();
@@ -500,7 +466,7 @@ pub(crate) fn is_temporary(error: &Error) -> bool {
 pub(crate) fn by_topic<T>(
     values: impl IntoIterator<Item = (Arc<str>, T)>,
 ) -> impl Iterator<Item = (Str, Vec<T>)> {
-    let mut topics = SortedMap::<_, Vec<T>>::new();
+    let mut topics = BTreeMap::<_, Vec<T>>::new();
     for (topic, value) in values {
         topics.entry(topic).or_default().push(value);
     }

@@ -4,7 +4,6 @@
 use std::pin::Pin;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_lean::task::spawn_on;
 use tokio::{runtime::Handle, sync::mpsc};
 
 use crate::error::{Error, ErrorKind};
@@ -22,7 +21,7 @@ impl Drivers {
     /// Starts the task. It ends when all drivers have finished and this handle is dropped.
     pub(crate) fn start(runtime: &Handle) -> Self {
         let (newcomers, taken) = mpsc::unbounded_channel();
-        spawn_on(runtime, drive(taken));
+        runtime.spawn(drive(taken));
         Self { newcomers }
     }
 

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::{Erased, boxed};
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
@@ -19,7 +18,7 @@ use crate::{
     metrics::{Counters, Metrics},
     net::{
         address::Address,
-        call::{Call, Request},
+        call::Request,
         cluster_id::{self, Incarnation},
         connector::Connector,
         given_broker::GivenBroker,
@@ -194,7 +193,6 @@ impl Kafka {
     }
 
     /// Fetches the metadata of the cluster again.
-    #[boxed(Sync)]
     pub(crate) async fn refresh(&self, deadline: Instant) -> Result<Arc<Cluster>, Error> {
         self.metadata()?.refresh(&[], deadline, 0).await
     }
@@ -228,25 +226,12 @@ impl Kafka {
         deadline: Instant,
         judge: impl Fn(&R::Response) -> Result<(), Error> + Sync,
     ) -> Result<R::Response, Error> {
-        self.call_erased(whom, least, &request, deadline, &|it| judge(it.get())).await.map(Erased::take)
-    }
-
-    /// Like [`Kafka::call_with`], for any API.
-    #[boxed(Sync)]
-    pub(crate) async fn call_erased(
-        &self,
-        whom: Whom,
-        least: i16,
-        call: &dyn Call,
-        deadline: Instant,
-        judge: &(dyn Fn(&Erased) -> Result<(), Error> + Sync),
-    ) -> Result<Erased, Error> {
         let mut cluster = self.cluster(&[], deadline).await?;
         let mut failures = 0;
         loop {
             let attempt = async {
                 let broker = whom.find(&cluster, failures)?;
-                let answer = self.ask_erased(Purpose::Calls, broker, least.into(), call, deadline).await?;
+                let answer = self.ask(broker, least, &request, deadline).await?;
                 judge(&answer).map(|()| answer)
             };
             match attempt.await {
@@ -286,19 +271,6 @@ impl Kafka {
         request: impl Fn(i16) -> R + Send + Sync,
         deadline: Instant,
     ) -> Result<R::Response, Error> {
-        self.ask_erased(purpose, broker, wanted.into(), &request, deadline).await.map(Erased::take)
-    }
-
-    /// Like [`Kafka::ask_on`], for any API.
-    #[boxed(Sync)]
-    pub(crate) async fn ask_erased(
-        &self,
-        purpose: Purpose,
-        broker: i32,
-        wanted: Wanted,
-        call: &dyn Call,
-        deadline: Instant,
-    ) -> Result<Erased, Error> {
         let Running { pool, runtime, .. } = self.running()?;
         let connection = pool.connection(&Peer::Broker(broker), purpose, Instant::now());
         let reached = connection.as_ref().map_or_else(|_| pool.incarnation(), |it| it.incarnation());
@@ -307,7 +279,7 @@ impl Kafka {
         }
         let connection = connection?;
         tokio::select! {
-            answer = connection.call_erased(wanted, call, ANSWER_MAX, Some(deadline)) => answer.map_err(|failure| failure.error),
+            answer = connection.call(wanted, request, ANSWER_MAX, deadline) => answer.map_err(|failure| failure.error),
             // The connection may still be being established.
             () = runtime.sleep_until(deadline) => {
                 let what = format!("broker {broker} did not respond in time");
@@ -320,7 +292,6 @@ impl Kafka {
     ///
     /// # Errors
     /// No broker responded before the deadline.
-    #[boxed(Sync)]
     pub(crate) async fn cluster(
         &self,
         topics: &[Arc<str>],
@@ -334,7 +305,6 @@ impl Kafka {
     ///
     /// # Errors
     /// `Timeout` with `error` as its cause, if the deadline has passed or no broker responded before it.
-    #[boxed(Sync)]
     pub(crate) async fn again(
         &self,
         topics: &[Arc<str>],

@@ -13,9 +13,8 @@ use std::{
 };
 
 use futures_util::{StreamExt, future::select, stream::FuturesOrdered};
-use ottla_lean::task::spawn_blocking;
 use simple_dns::TYPE;
-use tokio::time::timeout;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::query;
 

@@ -14,7 +14,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::boxed;
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -69,7 +68,6 @@ impl Names {
     ///
     /// # Errors
     /// The error of the system's resolver, if no other source has an address.
-    #[boxed]
     pub async fn look_up(&self, host: &str, port: u16) -> io::Result<Addresses> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(current(vec![SocketAddr::new(ip, port)]));

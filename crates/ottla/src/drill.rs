@@ -16,7 +16,6 @@ use ottla_cli::{
     terminal::{self, escaped, quoted},
 };
 use ottla_health::consumers::time_span;
-use ottla_lean::task::spawn_blocking;
 use ottla_server::{
     Error,
     topic_server::{Directory, DrillServer},
@@ -26,6 +25,7 @@ use ottla_storage_bucket::{
     cuts::{Target, show_time},
     restore::RestoreOptions,
 };
+use tokio::task::spawn_blocking;
 
 use crate::{args::DrillArgs, bucket, progress, serve::raise_file_limit, storage};
 

@@ -12,7 +12,6 @@ use std::{
 use ottla_cli::{Context, Exit, Failure, Single};
 use ottla_engine::settings::BrokerSettings;
 use ottla_gateway::{Config, Gateway, Links, TlsSource};
-use ottla_lean::task::spawn;
 use ottla_network::Tls;
 use ottla_outbound::Expiry;
 use ottla_server::{
@@ -130,7 +129,7 @@ fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failur
     let tls = (!flags.set.is_empty()).then(|| start_tls("gateway", &settings, &conditions)).transpose();
     let tls = tls.map_err(|fault| Failure::usage(format!("{}: {}", fault.setting, fault.why)))?;
     if let Some(tls) = &tls {
-        spawn(warn_of_expiry(tls.clone()));
+        tokio::spawn(warn_of_expiry(tls.clone()));
     }
     let default_state =
         (address.port() != 0).then(|| format!("ottla-gateway-{}.ports", address.port()).into());

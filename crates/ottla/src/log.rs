@@ -11,7 +11,6 @@ use std::{
 };
 
 use ottla_engine::{AUDIT, Broker, LogLevels};
-use ottla_lean::task::spawn;
 use ottla_storage::conditions::Case;
 use tokio::time::timeout;
 use tracing::{Level, Metadata};
@@ -53,7 +52,7 @@ pub fn start() -> Arc<dyn LogLevels> {
 pub fn report_dropped_lines(broker: &Broker) {
     let _ = broker.metrics().dropped_log_lines.set(&STDERR.dropped);
     let conditions = broker.conditions().clone();
-    spawn(async move {
+    tokio::spawn(async move {
         loop {
             let Gap { lines, error } = STDERR.gap();
             if lines == 0 {

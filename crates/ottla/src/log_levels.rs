@@ -1,7 +1,8 @@
 //! The levels of the log, which clients can change while the broker runs (KIP-412). A restart resets them.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::{AUDIT, LogLevel, LogLevels};
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use tracing_subscriber::{EnvFilter, Registry, filter::LevelFilter, reload};
 
@@ -16,7 +17,7 @@ pub struct Filter {
     /// The loggers that clients can change.
     parts: &'static [&'static str],
     /// The levels of loggers that have one, by name.
-    levels: Mutex<SortedMap<String, LevelFilter>>,
+    levels: Mutex<BTreeMap<String, LevelFilter>>,
 }
 
 impl Filter {
@@ -26,7 +27,7 @@ impl Filter {
         directives: &[&str],
         parts: &'static [&'static str],
     ) -> Self {
-        let mut levels = SortedMap::new();
+        let mut levels = BTreeMap::new();
         for directive in directives {
             let (logger, level) = directive.split_once('=').unwrap_or((ROOT, directive));
             if let Ok(level) = level.trim().parse() {
@@ -38,7 +39,7 @@ impl Filter {
 }
 
 /// The level of a logger: its own, or else that of the longest name that it begins with.
-fn effective(levels: &SortedMap<String, LevelFilter>, logger: &str) -> LevelFilter {
+fn effective(levels: &BTreeMap<String, LevelFilter>, logger: &str) -> LevelFilter {
     let named = levels.iter().filter(|(name, _)| logger.starts_with(name.as_str()));
     let own = named.max_by_key(|(name, _)| name.len()).map(|(_, level)| *level);
     own.or_else(|| levels.get(ROOT).copied()).unwrap_or(LevelFilter::INFO)

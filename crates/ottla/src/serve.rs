@@ -3,7 +3,6 @@
 use std::{process::ExitCode, sync::Arc};
 
 use ottla_engine::{Broker, LogLevels};
-use ottla_lean::task::spawn;
 use ottla_network::runtime::block_on;
 use ottla_server::{Error, Parts, Server, config::Config};
 use ottla_storage::OptionalCall;
@@ -94,7 +93,7 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>, hooks: Hooks<'_>) -
     start_output::print(server.description(), server.broker());
     when_ready(server.broker());
     service::report_ready();
-    spawn(program_pages::unmap_soon());
+    tokio::spawn(program_pages::unmap_soon());
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

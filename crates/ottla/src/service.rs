@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::task::spawn;
 use ottla_server::{Error, listener_security::reload_certificates};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -32,7 +31,7 @@ pub fn ignore_children() {
 /// Starts the task that reloads the certificates at each SIGHUP.
 pub fn reload_at_hangup() -> io::Result<()> {
     let mut hangup = signal(SignalKind::hangup())?;
-    spawn(async move {
+    tokio::spawn(async move {
         while hangup.recv().await.is_some() {
             tracing::info!("SIGHUP: reading the certificates again. Other changes of files need a restart");
             reload_certificates();

@@ -1,6 +1,6 @@
 //! The text that `ottla serve` prints when the broker is ready.
 
-use std::{fs, sync::Arc};
+use std::{collections::BTreeSet, fs, sync::Arc};
 
 use ottla_cli::terminal::quoted;
 use ottla_engine::settings::Durability;
@@ -9,7 +9,6 @@ use ottla_engine::{
     settings::{BROKER, Source},
 };
 use ottla_kafka::SaslMechanism;
-use ottla_lean::SortedSet;
 use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
 
 use crate::{
@@ -59,7 +58,7 @@ pub fn print(server: &Description, broker: &Broker) {
         say!("  mqtt         {}{way}", it.address);
     }
     let users =
-        SortedSet::from_iter(config.configured_users.iter().map(|it| it.name.escape_debug().to_string()));
+        BTreeSet::from_iter(config.configured_users.iter().map(|it| it.name.escape_debug().to_string()));
     if !users.is_empty() {
         say!("  users        {} (from JAAS or variables)", Vec::from_iter(users).join(", "));
     }

@@ -12,7 +12,6 @@ use ottla_cli::{
     terminal,
     undelete::{Destination, NameUse, Original, Outcome},
 };
-use ottla_lean::task::spawn_blocking;
 use ottla_records::TimestampMs;
 use ottla_server::{
     Error,
@@ -24,6 +23,7 @@ use ottla_storage_bucket::{
     cuts::{Chain, DeletedTopic, Target, deleted_topics, show_time},
     restore::{Progress, RestoreError, RestoreOptions, patient},
 };
+use tokio::task::spawn_blocking;
 
 use crate::{args::UndeleteArgs, bucket, progress, serve::raise_file_limit, storage};
 

@@ -1,6 +1,7 @@
 //! `ottla user --data`: creates, lists and removes users in a data directory that no broker is using.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, Write},
     path::Path,
@@ -17,7 +18,6 @@ use ottla_engine::{
     rules::{Mechanism, check_user_name},
     user_row,
 };
-use ottla_lean::SortedMap;
 use ottla_server::credentials;
 use ottla_storage::{SecurityChange, SecurityRows, SecurityStore, StateStoreError, SystemRandom, UserRow};
 use ottla_storage_local::LocalStorageError;
@@ -156,7 +156,7 @@ async fn remove(name: &str, data: &Path) -> Result<Outcome, UserError> {
 /// Lists the users with the mechanisms for which they have a password.
 async fn list(data: &Path) -> Result<Outcome, UserError> {
     let state = IdleState::open(data).map_err(|error| opening(data, error))?;
-    let mut users: SortedMap<String, Vec<String>> = SortedMap::new();
+    let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for user in state.security().load_security().await?.users {
         users.entry(user.name).or_default().push(user.mechanism);
     }

@@ -2,9 +2,8 @@
 //!
 //! A marker's prefix tells its fate: `gone_` and `kept_`, or `key_` for the key of a tombstone, which goes a day later.
 
-use std::{path::Path, sync::Arc, thread, time::Duration};
+use std::{collections::BTreeSet, path::Path, sync::Arc, thread, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_mqtt::{MqttConfig, Routes};
 use ottla_records::TimestampMs;
 use ottla_storage::{Clock, ManualClock, SystemClock};
@@ -93,7 +92,7 @@ fn deleted_data_leaves_the_data_directory_within_a_day() {
     };
     let expect = |prefixes: &[&str]| {
         let is_expected = |marker: &&str| prefixes.iter().any(|prefix| marker.starts_with(prefix));
-        let expected = SortedSet::from_iter(MARKERS.split(' ').filter(is_expected).map(String::from));
+        let expected = BTreeSet::from_iter(MARKERS.split(' ').filter(is_expected).map(String::from));
         let is_reached = eventually(|| {
             clock.advance(Duration::from_secs(2));
             search(&shell, dir.path()) == expected
@@ -138,7 +137,7 @@ fn pass(clock: &ManualClock, time: Duration) {
     }
 }
 
-fn search(shell: &Shell, dir: &Path) -> SortedSet<String> {
+fn search(shell: &Shell, dir: &Path) -> BTreeSet<String> {
     locate(shell, dir).lines().filter_map(|line| Some(line.rsplit_once(':')?.1.to_owned())).collect()
 }
 

@@ -12,7 +12,6 @@ use std::{
 };
 
 use ottla_http::{HttpServer, StartDelay};
-use ottla_lean::task::spawn_blocking;
 use ottla_storage::{
     Disk, Objects, bucket_folder,
     conditions::{Case, Conditions},
@@ -26,6 +25,7 @@ use ottla_storage_bucket::{
 use ottla_storage_local::{Environment, LocalStorage, Options};
 pub use ottla_storage_objects::Keys;
 use ottla_storage_objects::{S3Options, is_busy, open_bucket, open_bucket_or_folder, with_keys};
+use tokio::task::spawn_blocking;
 
 use crate::{
     Error,

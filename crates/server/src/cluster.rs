@@ -2,7 +2,6 @@
 
 use std::{env, net::SocketAddr, sync::Arc, time::Duration};
 
-use ottla_lean::task::spawn_on;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{
@@ -100,13 +99,13 @@ pub(crate) async fn open(
     let objects_of = |database: &Postgres| bucket.clone().unwrap_or_else(|| Arc::new(database.blobs()));
     let heartbeats = RuntimeThread::start("heartbeats").map_err(Error::System)?;
     let for_heartbeats = heartbeats.handle().clone();
-    let for_heartbeats = Arc::new(move |task| drop(spawn_on(&for_heartbeats, task)));
+    let for_heartbeats = Arc::new(move |task| drop(for_heartbeats.spawn(task)));
     // The end of the storage's thread drops this task, and so ends the other thread.
-    spawn_on(&thread, async move {
+    thread.spawn(async move {
         let _heartbeats = heartbeats;
         std::future::pending::<()>().await
     });
-    let spawn = Arc::new(move |task| drop(spawn_on(&thread, task)));
+    let spawn = Arc::new(move |task| drop(thread.spawn(task)));
     let environment = Environment {
         database: Arc::new(reader.clone()),
         objects: objects_of(&reader),

@@ -7,7 +7,6 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use ottla_engine::Broker;
-use ottla_lean::task::spawn;
 use ottla_storage::{
     Cluster, Endpoint, Node, PeerCall, PeerService,
     conditions::{Case, Conditions},
@@ -97,9 +96,9 @@ async fn count_silent_departures(broker: &Broker) {
     while views.changed().await.is_ok() {
         let view = views.borrow_and_update().clone();
         let departed = before.nodes.iter().filter(|node| view.node(node.id).is_none());
-        let connects = departed
-            .flat_map(|node| node.endpoints.clone())
-            .map(|it| spawn(async move { TcpStream::connect((it.host.as_str(), it.port)).await.map(drop) }));
+        let connects = departed.flat_map(|node| node.endpoints.clone()).map(|it| {
+            tokio::spawn(async move { TcpStream::connect((it.host.as_str(), it.port)).await.map(drop) })
+        });
         let (connects, deadline, mut is_silent) =
             (Vec::from_iter(connects), Instant::now() + CONNECT_MAX, false);
         for mut connect in connects {
@@ -147,7 +146,7 @@ async fn answer_others(cluster: &dyn Cluster) {
     let mut calls = cluster.serve(PeerService::Addresses);
     while let Some(PeerCall { from, answer, .. }) = calls.recv().await {
         let endpoints = cluster.view().node(from).map(|node| node.endpoints.clone()).unwrap_or_default();
-        spawn(async move {
+        tokio::spawn(async move {
             let listeners = Vec::from_iter(working(endpoints).await.into_iter().map(|it| it.listener));
             let _ = answer.send(listeners.join(",").into());
         });
@@ -157,7 +156,7 @@ async fn answer_others(cluster: &dyn Cluster) {
 /// Tests addresses side by side, and returns those that work.
 async fn working(endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
     let test = |endpoint: Endpoint| {
-        spawn(async move {
+        tokio::spawn(async move {
             let connect = TcpStream::connect((endpoint.host.as_str(), endpoint.port));
             let stream = timeout(CONNECT_MAX, connect).await.ok()?.ok()?;
             timeout(OPEN_MIN, stream.peek(&mut [0])).await.is_err().then_some(endpoint)

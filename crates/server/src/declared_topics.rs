@@ -9,7 +9,6 @@ use ottla_engine::{
     AlterError, Broker, CreateError, Topic,
     settings::{Described, Kind, SettingChange, SettingChanges, describe_topic},
 };
-use ottla_lean::LeanSort;
 use thiserror::Error;
 
 use crate::config::{DeclaredTopic, Place, is_for_single_broker};
@@ -158,7 +157,7 @@ fn meaning(setting: &Described) -> Option<Vec<&str>> {
     Some(match setting.kind {
         Kind::List => {
             let mut elements: Vec<&str> = value.split(',').collect();
-            elements.lean_sort();
+            elements.sort();
             elements
         }
         _ => vec![value],

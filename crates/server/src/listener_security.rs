@@ -4,17 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{metrics::ListenerCertificate, rules::NameRules, settings::BrokerSettings};
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
-use ottla_lean::{
-    LeanSort,
-    task::{spawn, spawn_blocking},
-};
 use ottla_network::Tls;
 use ottla_outbound::{Expiry, UnixTime};
 use ottla_storage::{
     Clock,
     conditions::{Case, Conditions},
 };
-use tokio::{sync::Notify, time::timeout};
+use tokio::{sync::Notify, task::spawn_blocking, time::timeout};
 
 pub use crate::certificates::known_certificates;
 use crate::{
@@ -182,7 +178,7 @@ pub fn start_tls(
     let Presented { config, expiry, authority_expiry } = certificates.open(settings)?;
     let tls = Arc::new(Tls::new(config, rules).sharing_names(settings.certificates_share_names));
     note_expiry(listener, &tls, expiry);
-    spawn(renew(
+    tokio::spawn(renew(
         listener.to_owned(),
         Arc::new(settings.clone()),
         certificates,
@@ -265,7 +261,7 @@ fn note_expiry(listener: &str, tls: &Tls, expiry: Option<(Expiry, String)>) {
 pub(crate) fn certificates(all: Vec<Arc<Tls>>) -> Box<dyn Fn() -> Vec<ListenerCertificate> + Send + Sync> {
     Box::new(move || {
         let mut found = Vec::from_iter(all.iter().filter_map(|tls| tls.certificate()));
-        found.lean_sort_by(|a, b| (&a.listener, a.expiry_seconds).cmp(&(&b.listener, b.expiry_seconds)));
+        found.sort_by(|a, b| (&a.listener, a.expiry_seconds).cmp(&(&b.listener, b.expiry_seconds)));
         found.dedup_by(|a, b| a.listener == b.listener);
         found
     })

@@ -5,6 +5,7 @@
 //! A certificate from another authority is never replaced. A missing file is written again.
 
 use std::{
+    collections::BTreeSet,
     fmt::Display,
     fs::{self, File},
     io::{self, Write},
@@ -16,10 +17,6 @@ use std::{
 };
 
 use ottla_health::certificate::CERTIFICATE_NOT_RENEWED;
-use ottla_lean::{
-    SortedSet,
-    task::{spawn, spawn_blocking},
-};
 use ottla_outbound::{Pem, PemError, RENEWAL_DAYS, read_file, to_pem};
 use ottla_storage::{
     Clock, IMPLAUSIBLE_JUMP, TimeJudge,
@@ -27,7 +24,7 @@ use ottla_storage::{
 };
 use ottla_text::{Fallback, decode};
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use tokio::time::sleep;
+use tokio::{task::spawn_blocking, time::sleep};
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::{
@@ -48,11 +45,11 @@ pub(crate) fn start(
     let time = Arc::new(OnceLock::new());
     let listeners = config.listeners.iter().chain(&config.mqtt.listeners).filter(|it| it.protocol.tls);
     let directories = listeners.filter_map(|listener| own_directory(config, listener));
-    for dir in SortedSet::from_iter(directories) {
+    for dir in BTreeSet::from_iter(directories) {
         let mut renewal =
             Renewal { dir, clock: clock.clone(), time: time.clone(), conditions: conditions.clone() };
         renewal.check();
-        spawn(async move {
+        tokio::spawn(async move {
             loop {
                 sleep(CHECK_INTERVAL).await;
                 let checked = spawn_blocking(move || {

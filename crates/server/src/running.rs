@@ -17,14 +17,13 @@ use ottla_engine::{
 };
 use ottla_http::{HttpServer, StopCause};
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, ServerConfig, subscription_topics};
-use ottla_lean::task::{JoinHandle, spawn, spawn_blocking, spawn_on};
 use ottla_mqtt::{Handover, Mqtt, MqttConfig};
 use ottla_network::{ContainerName, Network, NetworkConfig, runtime::RuntimeThread};
 use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom, conditions::Conditions};
 use ottla_storage_bucket::Copier;
 use ottla_storage_tools::{mark_running, unmark_running};
 use rustix::process::{Resource, getrlimit};
-use tokio::runtime::Handle;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::{
     Error, Kept, MqttAddress, Parts, Secured, admin, bucket, cluster, cluster_address, cluster_certificate,
@@ -139,7 +138,7 @@ impl Running {
         }
         let own_ports = cluster_address::own_ports(&config);
         self.address_tests = storage.cluster().map(|_| {
-            spawn(cluster_address::follow(
+            tokio::spawn(cluster_address::follow(
                 config.settings.node_id,
                 own_ports,
                 broker.clone(),
@@ -148,7 +147,11 @@ impl Running {
         });
         if let Kept::InCluster { .. } = kept {
             let cluster = broker.ownership().peers();
-            spawn(cluster_listeners::follow(config.settings.node_id, cluster.changes(), conditions.clone()));
+            tokio::spawn(cluster_listeners::follow(
+                config.settings.node_id,
+                cluster.changes(),
+                conditions.clone(),
+            ));
         }
         renewal_time.get_or_init(|| broker.time().clone());
         broker.conditions().include(conditions);
@@ -164,7 +167,7 @@ impl Running {
         let group_settings = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
         let watching = ottla_engine::unread::watch_groups(broker.clone(), group_settings.clone());
         let (owner, groups) = Owner::load(broker.group_parts(), group_settings).await?;
-        self.group_owner = Some(spawn_on(&Handle::current(), owner.run()));
+        self.group_owner = Some(tokio::spawn(owner.run()));
 
         let settings = &config.settings;
         let threads =
@@ -204,7 +207,7 @@ impl Running {
         let (passwords, limits) = (network.passwords().clone(), network.limits().clone());
         broker.monitor().measure_also(crate::measured::measure);
         let measuring = broker.monitor().clone().keep_conditions();
-        self.measuring = Some(spawn_on(&Handle::current(), async { tokio::join!(measuring, watching).0 }));
+        self.measuring = Some(tokio::spawn(async { tokio::join!(measuring, watching).0 }));
         self.broker = Some(broker.clone());
         self.network = Some(network.start().map_err(Error::System)?);
         self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords, &limits));

@@ -7,8 +7,8 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use ottla_budget::block_thread_on;
 use ottla_engine::{Broker, groups::Groups};
-use ottla_lean::task::block_thread_on;
 use ottla_network::runtime::block_on;
 use tokio::{
     runtime::{self, Handle},

@@ -5,7 +5,8 @@
 //! requires records to have keys. All other settings, including those of brokers, are only stored and
 //! returned.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_protocol::ErrorCode;
 
 use crate::refusal::Refusal;
@@ -34,7 +35,7 @@ pub(crate) enum Source {
 }
 
 /// The values that were set for a resource, by name.
-pub(crate) type Given = SortedMap<String, String>;
+pub(crate) type Given = BTreeMap<String, String>;
 
 /// The type of a setting, with Kafka's numbers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

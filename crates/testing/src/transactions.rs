@@ -1,6 +1,6 @@
 //! The state of a transactional id.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::groups::{Committed, PartitionId};
 
@@ -15,9 +15,9 @@ pub(crate) struct Transaction {
     pub(crate) previous: Option<Producer>,
     /// Whether the last transaction of this epoch was committed.
     pub(crate) outcome: Option<bool>,
-    pub(crate) partitions: SortedSet<PartitionId>,
+    pub(crate) partitions: BTreeSet<PartitionId>,
     /// The pending offsets of each group.
-    pub(crate) offsets: SortedMap<String, SortedMap<PartitionId, Committed>>,
+    pub(crate) offsets: BTreeMap<String, BTreeMap<PartitionId, Committed>>,
 }
 
 impl Transaction {

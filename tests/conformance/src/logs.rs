@@ -2,7 +2,6 @@
 
 use std::{future::poll_fn, sync::Arc, task::Poll};
 
-use ottla_lean::LeanSort;
 use ottla_records::{Batches, LeaderEpoch, Offset, TimestampMs, TimestampType};
 use ottla_storage::{AppendError, EpochEnd, Log, LogSettings, ReadError, ReadRequest, Stamp, Storage};
 
@@ -115,7 +114,7 @@ async fn appenders_share_a_log(store: &dyn Storage, user: &mut User, log: &Arc<d
         (last_a, last_b) = (a, b);
         expected.extend([(a, 1, format!("a{i}")), (b, 3, format!("b{i}"))]);
     }
-    expected.lean_sort();
+    expected.sort();
     assert_eq!(contents(log, 0).await, expected);
     assert_eq!(log.bounds().high_watermark, Offset(400));
 }

@@ -1,8 +1,7 @@
 //! The requirements for a store of committed offsets.
 
-use std::{future::poll_fn, pin::Pin, sync::Arc, task::Poll};
+use std::{collections::BTreeMap, future::poll_fn, pin::Pin, sync::Arc, task::Poll};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     Expirable, Expiry, GroupChange, GroupRow, GroupStore, MemberRow, OffsetCursor, OffsetKey, OffsetRow,
@@ -42,7 +41,7 @@ fn key(topic: u8, partition: i32) -> OffsetKey {
 /// All offsets of a group, sorted by topic id and partition.
 pub(super) async fn all(store: &dyn GroupStore, group: &str) -> Vec<OffsetRow> {
     let mut rows = pages(store, group, 10_000).await.concat();
-    rows.lean_sort_by_key(|row| row.key);
+    rows.sort_by_key(|row| row.key);
     rows
 }
 
@@ -89,14 +88,14 @@ async fn what_was_committed_is_read(store: &dyn GroupStore) {
     for group in ["", "group", "group's\0 \u{1F9A6}"] {
         store.commit_offsets(group, rows.clone()).await.unwrap();
         let mut expected = rows.clone();
-        expected.lean_sort_by_key(|row| row.key);
+        expected.sort_by_key(|row| row.key);
         assert_eq!(all(store, group).await, expected);
         let keys = vec![key(3, 0), key(9, 0), key(1, i32::MAX), key(2, 5), key(2, 0), key(3, 0)];
         let found = store.read_offsets(group, keys).await.unwrap();
         assert_eq!(found, [before.clone(), odd.clone(), early.clone(), before.clone()]);
         let topics = store.offset_topics(Some(group)).await.unwrap();
         let mut topics: Vec<_> = topics.iter().map(|topic| (topic.id.0[0], &*topic.name)).collect();
-        topics.lean_sort();
+        topics.sort();
         assert_eq!(topics, [(1, "topic-1"), (2, "topic-2"), (3, "topic-2")]);
         assert_eq!(store.read_offsets("another", vec![key(2, 0)]).await.unwrap(), []);
         store.delete_offsets_of_group(group).await.unwrap();
@@ -264,7 +263,7 @@ async fn expiry_by_the_table(store: &dyn GroupStore) {
         let other_expires = matches!(owner, Empty(Some(..=9000)));
         assert_eq!(!found.groups.is_empty(), memberless || other_expires, "{case}");
         let mut expired = store.expire_offsets("group", Expirable::OfMemberless, expiry, 10).await.unwrap();
-        expired.deleted.lean_sort();
+        expired.deleted.sort();
         let mut expected = if memberless { vec![key(1, 0)] } else { vec![] };
         expected.extend(other_expires.then_some(key(2, 0)));
         assert_eq!((expired.deleted, expired.more), (expected, false), "{case}");
@@ -338,7 +337,7 @@ async fn expiry_goes_step_by_step(store: &dyn GroupStore) {
             break;
         }
     }
-    deleted.lean_sort();
+    deleted.sort();
     assert_eq!(deleted, (0..5).map(|partition| key(1, partition)).collect::<Vec<_>>());
     assert_eq!(numbers(store, "group-1").await, []);
     assert!(!is_listed(store, "group-1").await, "a group without a row disappears with its last offset");
@@ -379,7 +378,7 @@ async fn many_callers_do_not_disturb_each_other(store: &dyn GroupStore) {
         if callers.iter().all(Option::is_none) { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
-    let mut expected: SortedMap<i32, Vec<(u8, i32, i64)>> = SortedMap::new();
+    let mut expected: BTreeMap<i32, Vec<(u8, i32, i64)>> = BTreeMap::new();
     for topic in [1, 2] {
         for number in 0..64 {
             expected.entry(number % 7).or_default().push((topic, number, 19));

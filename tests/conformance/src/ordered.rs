@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, Marker, Offset, Outcome, ProducerInstance, Sequence, TimestampMs};
 use ottla_storage::{
     AppendError, Appended, CreateTopicError, Log, LogSettings, NewTopic, ORDER_TOPIC, ORDER_VIEW, Produced,
@@ -91,7 +90,7 @@ pub(super) async fn ordered(store: &dyn Storage, user: &mut User) {
     let live = async || {
         let mut all = store.topics().load().await.unwrap();
         all.retain(|row| row.state == TopicState::Live && row.id.0[0] >= 20);
-        all.lean_sort_by_key(|row| row.id);
+        all.sort_by_key(|row| row.id);
         all
     };
     assert_eq!(live().await, rows, "a refused pair leaves neither topic");

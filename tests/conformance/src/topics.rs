@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{CreateTopicError, TopicRow, TopicState, TopicStore};
 
@@ -25,7 +24,7 @@ pub async fn topics(store: &dyn TopicStore) {
 /// All rows, sorted by id.
 pub(super) async fn rows(store: &dyn TopicStore) -> Vec<TopicRow> {
     let mut rows = store.load().await.unwrap();
-    rows.lean_sort_by_key(|row| row.id);
+    rows.sort_by_key(|row| row.id);
     rows
 }
 

@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::block_thread_on;
 use ottla_engine::{
     Broker, UserChange,
     groups::Groups,
     rules::{Credential, ITERATIONS_MIN, Mechanism},
 };
 use ottla_kafka::{ListenerSecurity, Patience};
-use ottla_lean::task::block_thread_on;
 use ottla_mqtt::MqttConfig;
 use ottla_network::Tls;
 use ottla_records::TimestampMs;

@@ -5,11 +5,10 @@
 //! operation that was running when the power failed may be partly done.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     path::{Path, PathBuf},
 };
 
-use ottla_lean::SortedSet;
 use ottla_storage::{Random, SeededRandom};
 
 use crate::sim_disk::{Data, Image, Inode, Op};
@@ -183,7 +182,7 @@ fn tear(image: &mut Image, inode: Inode, at: u64, data: &Data, random: &SeededRa
 /// Removes entries whose directory does not exist.
 fn drop_orphans(image: &mut Image, root: &Path) {
     // The paths differ between the runs of a seed. A hash set would free them in another order, and so change later addresses.
-    let dirs: SortedSet<_> =
+    let dirs: BTreeSet<_> =
         image.names.iter().filter(|(_, node)| node.is_none()).map(|(path, _)| path.clone()).collect();
     let has_parents = |path: &Path| {
         path.ancestors().skip(1).take_while(|dir| dir.starts_with(root)).all(|dir| dirs.contains(dir))

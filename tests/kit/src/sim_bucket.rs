@@ -1,6 +1,7 @@
 //! A bucket in memory, with faults, for a single broker.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     future::pending,
     ops::{Bound, Range},
@@ -10,7 +11,6 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::{SortedMap, task::spawn};
 use ottla_storage::{BucketCall, Creation, ObjectError, Objects, Random, Revision, SeededRandom};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -23,7 +23,7 @@ const STALL_PAUSE: Duration = Duration::from_millis(20);
 const LATE_MS_MAX: u64 = 10_000;
 const PACKET_BYTES: usize = 8 << 10;
 
-type Contents = SortedMap<String, Bytes>;
+type Contents = BTreeMap<String, Bytes>;
 
 /// A bucket as one host reaches it. Clones share the objects, the faults and the counters.
 #[derive(Clone)]
@@ -191,7 +191,7 @@ impl SimBucket {
             1 | 2 => drop(apply()),
             3 | 4 => {
                 let delay = Duration::from_millis(self.random.next_u64() % LATE_MS_MAX);
-                spawn(async move {
+                tokio::spawn(async move {
                     sleep(delay).await;
                     apply();
                 });

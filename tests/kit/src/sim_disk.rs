@@ -1,7 +1,7 @@
 //! A disk in memory that records all operations in order.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fmt,
     fs::File,
     io::{self, IoSlice},
@@ -14,7 +14,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::{SortedMap, resize_zeroed};
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random, SeededRandom, SyncError};
 use parking_lot::{Condvar, Mutex};
@@ -98,7 +97,7 @@ pub enum Op {
 #[derive(Clone, Debug, Default)]
 pub struct Image {
     /// Directories (`None`) and files, by path.
-    pub names: SortedMap<PathBuf, Option<Inode>>,
+    pub names: BTreeMap<PathBuf, Option<Inode>>,
     /// The contents of the files.
     pub contents: HashMap<Inode, Vec<u8>>,
 }
@@ -381,7 +380,7 @@ impl Image {
             Op::SetLen { inode, len } => {
                 if let Some(content) = self.contents.get_mut(inode) {
                     let len = usize::try_from(*len).expect("a test's file fits memory");
-                    resize_zeroed(content, len);
+                    resize(content, len);
                 }
             }
             Op::Create { path, inode } => {
@@ -403,7 +402,7 @@ impl Image {
         let content = self.contents.entry(inode).or_default();
         let at = usize::try_from(at).expect("a test's file fits memory");
         let end = at + data.len();
-        resize_zeroed(content, end.max(content.len()));
+        resize(content, end.max(content.len()));
         match data {
             Data::Zeros(_) => content[at..end].fill(0),
             Data::Bytes(bytes) => content[at..end].copy_from_slice(bytes),
@@ -693,4 +692,10 @@ impl DiskFile for SimFile {
         copy.write_all_at(state.image.contents.get(&self.inode)?, 0).expect("the copy is writable");
         Some(copy.as_fd())
     }
+}
+
+/// Works like `content.resize(len, 0)`, which writes byte by byte in a debug build.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    content.truncate(len);
+    content.extend_from_slice(&vec![0; len - content.len()]);
 }

@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     net::SocketAddr,
     rc::Rc,
     time::Duration,
@@ -10,7 +11,6 @@ use std::{
 use anyhow::{Error, Result, anyhow, ensure};
 use fastrand::Rng;
 use ottla_client::Kafka;
-use ottla_lean::SortedMap;
 use ottla_testing_internal::{PATIENCE, within};
 use tokio::{
     task::JoinSet,
@@ -54,7 +54,7 @@ pub struct Load {
     /// The share of the full load.
     percent: u32,
     /// For each operation, the successes that must still make up for its failures without a fault.
-    owed_successes: RefCell<SortedMap<&'static str, u32>>,
+    owed_successes: RefCell<BTreeMap<&'static str, u32>>,
 }
 
 impl Load {

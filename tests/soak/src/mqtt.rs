@@ -4,6 +4,7 @@
 //! An `io::Error` means that a connection has failed, and the clients then resume. Any other error is a broken promise.
 
 use std::{
+    collections::BTreeSet,
     io,
     net::{SocketAddr, TcpStream},
     rc::Rc,
@@ -11,12 +12,11 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use fastrand::Rng;
-use ottla_lean::{SortedSet, task::spawn_blocking};
 use ottla_testing_internal::{
     PATIENCE,
     mqtt::client::{Client, Got, Hello, Message, PUBACK, PUBCOMP, PUBREC, PUBREL, property, string},
 };
-use tokio::time::Instant;
+use tokio::{task::spawn_blocking, time::Instant};
 
 use crate::{
     load::Load,
@@ -51,7 +51,7 @@ pub async fn exchange(load: Rc<Load>, workload: Rc<Workload>, qos: u8, mut rando
         subscriber: session("subscriber", u32::MAX),
         is_subscribed: false,
         received: Sequence::default(),
-        unreleased: SortedSet::new(),
+        unreleased: BTreeSet::new(),
     };
     loop {
         let end = next_burst(&load, &[&workload], &mut random).await.end;
@@ -92,7 +92,7 @@ struct Devices {
     is_subscribed: bool,
     received: Sequence,
     /// The packet ids of received messages of QoS 2, until their PUBREL.
-    unreleased: SortedSet<u16>,
+    unreleased: BTreeSet<u16>,
 }
 
 #[derive(PartialEq)]
@@ -171,7 +171,7 @@ impl Devices {
     fn check_retained(&self, mut visitor: Session) -> Result<()> {
         let client = visitor.connect()?;
         subscribe(client, self.prefix, 1)?;
-        let mut missing = SortedSet::from_iter(self.published.saturating_sub(TOPICS)..self.published);
+        let mut missing = BTreeSet::from_iter(self.published.saturating_sub(TOPICS)..self.published);
         while !missing.is_empty() {
             match next_packet(client)? {
                 Got::Publish(message) if message.retain => {

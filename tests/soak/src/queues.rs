@@ -1,13 +1,12 @@
 //! The readers of a share group, of its dead letters, and of scheduled records. Records reach them in any order.
 
-use std::cell::RefCell;
+use std::{cell::RefCell, collections::BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use ottla_client::{
     ShareConsumer,
     admin::{ConfigChanges, ConfigResource},
 };
-use ottla_lean::SortedSet;
 use tokio::{
     select,
     time::{Instant, timeout_at},
@@ -68,7 +67,7 @@ struct Queue<'a> {
     workload: &'a Workload,
     finished: RefCell<Arrivals>,
     /// The newest records whose accepts the broker has confirmed.
-    confirmed: RefCell<SortedSet<u64>>,
+    confirmed: RefCell<BTreeSet<u64>>,
 }
 
 impl Queue<'_> {

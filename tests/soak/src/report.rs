@@ -1,8 +1,7 @@
 //! The output: events as they happen, and a summary. Its memory does not grow with the length of the run.
 
-use std::{cell::RefCell, fmt::Display};
+use std::{cell::RefCell, collections::BTreeMap, fmt::Display};
 
-use ottla_lean::SortedMap;
 use tokio::time::Instant;
 
 /// The number of problems that the summary repeats.
@@ -11,7 +10,7 @@ const PROBLEMS_MAX: usize = 20;
 /// The counts and problems of a run.
 pub struct Report {
     start: Instant,
-    counts: RefCell<SortedMap<String, u64>>,
+    counts: RefCell<BTreeMap<String, u64>>,
     problems: RefCell<Vec<String>>,
 }
 

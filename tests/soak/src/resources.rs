@@ -3,7 +3,6 @@
 use std::{fmt, fs};
 
 use anyhow::{Context, Result, ensure};
-use ottla_lean::LeanSort;
 
 use crate::broker::BUDGET;
 
@@ -105,7 +104,7 @@ impl fmt::Display for Resources {
 fn at_rank(samples: &[Sample], rank: usize) -> Sample {
     let select = |field: fn(&Sample) -> u64| {
         let mut values: Vec<u64> = samples.iter().map(field).collect();
-        values.lean_sort();
+        values.sort();
         values.get(rank).copied().unwrap_or(0)
     };
     Sample {

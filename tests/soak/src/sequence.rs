@@ -3,8 +3,9 @@
 //! A writer numbers its records from 0 without gaps, and uses the numbers of an aborted transaction again. So
 //! one counter finds lost, repeated, reordered and aborted records.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
-use ottla_lean::SortedSet;
 
 /// The value with this number. Half of it is random, so that codecs shrink it to about half. `size` is at
 /// least 16.
@@ -56,7 +57,7 @@ impl Sequence {
 #[derive(Default)]
 pub struct Arrivals {
     pub first_missing: u64,
-    later: SortedSet<u64>,
+    later: BTreeSet<u64>,
 }
 
 impl Arrivals {

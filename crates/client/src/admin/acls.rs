@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::{
     create_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse},
     delete_acls::{DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse},
@@ -77,7 +76,7 @@ impl Admin {
                 permission: AclPermission::numbered(told.permission_type),
             }));
         }
-        acls.lean_sort();
+        acls.sort();
         Ok(acls)
     }
 
@@ -200,6 +199,6 @@ fn deleted(told: DeleteAclsFilterResult) -> Result<Vec<Acl>, Error> {
         })?;
         acls.push(acl);
     }
-    acls.lean_sort();
+    acls.sort();
     Ok(acls)
 }

@@ -5,7 +5,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::boxed;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use tokio::time::Instant;
 
@@ -65,7 +64,6 @@ impl Admin {
     }
 
     /// Waits until a broker has left the cluster, and the others have taken over.
-    #[boxed(Sync)]
     async fn takeover(
         &self,
         before: &Cluster,

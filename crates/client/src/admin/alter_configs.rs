@@ -1,6 +1,7 @@
 //! Changing individual settings of topics and brokers.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
@@ -120,7 +121,7 @@ impl Admin {
 /// Combines the changes of each resource, in the order in which resources were first named.
 fn joined(changes: impl IntoIterator<Item = ConfigChanges>) -> Vec<(ConfigResource, Vec<Change>)> {
     let mut joined: Vec<(ConfigResource, Vec<Change>)> = Vec::new();
-    let mut places: SortedMap<ConfigResource, usize> = SortedMap::new();
+    let mut places: BTreeMap<ConfigResource, usize> = BTreeMap::new();
     for ConfigChanges { resource, changes } in changes {
         let place = *places.entry(resource.clone()).or_insert_with(|| {
             joined.push((resource, Vec::new()));
@@ -189,7 +190,7 @@ impl<const VALIDATE_ONLY: bool> SplitRequest for AlterConfigs<VALIDATE_ONLY> {
         response: IncrementalAlterConfigsResponse,
         part: &[(&ConfigResource, &Vec<Change>)],
     ) -> Result<Answers<Self>, Error> {
-        let asked: SortedMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
+        let asked: BTreeMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
         let answers = response.responses.into_iter().filter_map(|told| {
             let resource = *asked.get(&(told.resource_type, told.resource_name.into()))?;
             let doing = || format!("changing the configuration of {}", resource.name());

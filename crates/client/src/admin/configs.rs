@@ -1,6 +1,7 @@
 //! Reading the configurations of topics, groups and brokers.
 
-use ottla_lean::{LeanSort, SortedMap, boxed};
+use std::collections::BTreeMap;
+
 use ottla_protocol::{
     Str,
     messages::describe_configs::{
@@ -201,14 +202,6 @@ impl Admin {
     ) -> Result<Vec<(ConfigResource, Result<ConfigDescription, Error>)>, Error> {
         let names = Vec::from_iter(names.iter().map(|name| Str::from(*name)));
         let asked = resources.into_iter().map(|resource| (resource, names.clone())).collect();
-        self.describe_configs_boxed(asked).await
-    }
-
-    #[boxed(Sync)]
-    async fn describe_configs_boxed(
-        &self,
-        asked: Vec<(ConfigResource, Vec<Str>)>,
-    ) -> Result<Vec<(ConfigResource, Result<ConfigDescription, Error>)>, Error> {
         ask_all::<DescribeConfigs>(&self.kafka, &[], asked).await
     }
 
@@ -300,13 +293,13 @@ impl SplitRequest for DescribeConfigs {
         response: DescribeConfigsResponse,
         part: &[(&ConfigResource, &Vec<Str>)],
     ) -> Result<Answers<Self>, Error> {
-        let asked: SortedMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
+        let asked: BTreeMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
         let answers = response.results.into_iter().filter_map(|told| {
             let resource = *asked.get(&(told.resource_type, told.resource_name.into()))?;
             let doing = || format!("describing the configuration of {}", resource.name());
             let result = check(told.error_code, told.error_message.as_deref(), doing);
             let mut entries: Vec<_> = told.configs.iter().map(entry).collect();
-            entries.lean_sort_by(|one, other| one.name.cmp(&other.name));
+            entries.sort_by(|one, other| one.name.cmp(&other.name));
             Some((resource.clone(), result.map(|()| ConfigDescription { entries })))
         });
         Ok(answers.collect())

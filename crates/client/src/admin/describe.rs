@@ -1,8 +1,10 @@
 //! Describing clusters, brokers and topics.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
-use ottla_lean::{LeanSort, SortedMap, boxed};
 use ottla_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -94,7 +96,7 @@ impl Admin {
             Some(TopicListing { name: topic.name?.to_string(), is_internal: topic.is_internal })
         };
         let mut topics: Vec<_> = answer.topics.into_iter().filter_map(listing).collect();
-        topics.lean_sort_by(|one, other| one.name.cmp(&other.name));
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(topics)
     }
 
@@ -107,16 +109,8 @@ impl Admin {
         names: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<TopicDescription, Error>)>, Error> {
         let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
-        self.describe_topics_boxed(names).await
-    }
-
-    #[boxed(Sync)]
-    async fn describe_topics_boxed(
-        &self,
-        names: Vec<String>,
-    ) -> Result<Vec<(String, Result<TopicDescription, Error>)>, Error> {
         let answer = self.metadata(Some(&names)).await?;
-        let told: SortedMap<_, _> =
+        let told: BTreeMap<_, _> =
             answer.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect();
         let described = names.into_iter().map(|name| {
             let description = match told.get(&*name) {
@@ -131,7 +125,6 @@ impl Admin {
         Ok(described.collect())
     }
 
-    #[boxed(Sync)]
     async fn metadata(&self, names: Option<&[String]>) -> Result<MetadataResponse, Error> {
         let topic =
             |name: &String| MetadataRequestTopic { name: Some(name.as_str().into()), ..Default::default() };
@@ -162,7 +155,7 @@ fn description(name: &str, topic: &MetadataResponseTopic) -> TopicDescription {
         in_sync: told.isr_nodes.clone(),
     };
     let mut partitions: Vec<_> = topic.partitions.iter().map(partition).collect();
-    partitions.lean_sort_by_key(|partition| partition.partition);
+    partitions.sort_by_key(|partition| partition.partition);
     let id = Some(topic.topic_id).filter(|id| !id.is_zero()).map(|id| *id.as_bytes());
     TopicDescription { name: name.to_owned(), id, is_internal: topic.is_internal, partitions }
 }

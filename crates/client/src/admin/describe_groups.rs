@@ -5,7 +5,6 @@ mod streams;
 use std::sync::Arc;
 
 use futures_util::future::join;
-use ottla_lean::{LeanSort, boxed};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -81,14 +80,6 @@ impl Admin {
         groups: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<GroupDescription, Error>)>, Error> {
         let asked: Vec<_> = groups.into_iter().map(|id| (id.as_ref().to_owned(), ())).collect();
-        self.describe_groups_boxed(asked).await
-    }
-
-    #[boxed(Sync)]
-    async fn describe_groups_boxed(
-        &self,
-        asked: Vec<(String, ())>,
-    ) -> Result<Vec<(String, Result<GroupDescription, Error>)>, Error> {
         // Both run at once. Otherwise a silent coordinator would leave no time for the second.
         let kip848 = ask_all::<ConsumerGroupDescribe>(&self.kafka, &[], asked.clone());
         let (kip848, classic) = join(kip848, ask_all::<DescribeGroups>(&self.kafka, &[], asked)).await;
@@ -99,7 +90,7 @@ impl Admin {
                 _ => classic,
             };
             if let Ok(group) = &mut result {
-                group.members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
+                group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
             }
             (id, result)
         });
@@ -250,6 +241,6 @@ fn kip848_member(told: Member) -> MemberDescription {
 
 pub(super) fn sorted(topics: impl Iterator<Item = (Str, Vec<i32>)>) -> Vec<Partition> {
     let mut partitions: Vec<_> = flatten(topics).collect();
-    partitions.lean_sort();
+    partitions.sort();
     partitions
 }

@@ -1,8 +1,7 @@
 //! The API versions of brokers, and the feature levels of the cluster (KIP-584).
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::messages::{
     api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, SupportedFeatureKey},
     update_features::{FeatureUpdateKey, UpdateFeaturesRequest, UpdateFeaturesResponse},
@@ -116,7 +115,7 @@ impl Admin {
             |told: &ApiVersionsResponse| check(told.error_code, None, || "describing features".into());
         let told =
             self.kafka.call(Whom::Any, 0, &ApiVersions::request(&[]), self.kafka.deadline(), judge).await?;
-        let levels: SortedMap<_, _> =
+        let levels: BTreeMap<_, _> =
             told.finalized_features.iter().map(|it| (&it.name, it.max_version_level)).collect();
         let feature = |told: &SupportedFeatureKey| FeatureDescription {
             name: told.name.to_string(),
@@ -124,7 +123,7 @@ impl Admin {
             level: levels.get(&told.name).copied().unwrap_or(0),
         };
         let mut features: Vec<_> = told.supported_features.iter().map(feature).collect();
-        features.lean_sort_by(|one, other| one.name.cmp(&other.name));
+        features.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(features)
     }
 
@@ -191,7 +190,7 @@ impl SplitRequest for ApiVersions {
         let api =
             |it: &ApiVersion| ApiDescription { key: it.api_key.0, versions: it.min_version..=it.max_version };
         let mut apis: Vec<_> = response.api_keys.iter().map(api).collect();
-        apis.lean_sort_by_key(|it| it.key);
+        apis.sort_by_key(|it| it.key);
         Ok([(broker, Ok(apis))].into())
     }
 }

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::boxed;
 use ottla_protocol::{
     ErrorCode,
     messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
@@ -32,7 +31,7 @@ impl Admin {
         groups: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
         let groups: Vec<String> = groups.into_iter().map(|id| id.as_ref().to_owned()).collect();
-        self.list_group_offsets_boxed(groups, OffsetKinds::Commits).await
+        self.list_offsets_of_groups(groups, OffsetKinds::Commits).await
     }
 
     /// Like [`list_group_offsets`](Self::list_group_offsets). Ottla adds where the groups start in the partitions without a commit.
@@ -42,11 +41,10 @@ impl Admin {
         groups: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
         let groups: Vec<String> = groups.into_iter().map(|id| id.as_ref().to_owned()).collect();
-        self.list_group_offsets_boxed(groups, OffsetKinds::CommitsAndPositions).await
+        self.list_offsets_of_groups(groups, OffsetKinds::CommitsAndPositions).await
     }
 
-    #[boxed(Sync)]
-    async fn list_group_offsets_boxed(
+    async fn list_offsets_of_groups(
         &self,
         groups: Vec<String>,
         wanted: OffsetKinds,
@@ -57,7 +55,7 @@ impl Admin {
                 (
                     id,
                     commits.map(|all| {
-                        ByPartition::from_iter(all.iter().map(|(key, it)| (key.clone(), it.offset))).into()
+                        ByPartition::from_iter(all.iter().map(|(key, it)| (key.clone(), it.offset)))
                     }),
                 )
             });
@@ -66,7 +64,6 @@ impl Admin {
 
     /// The leader epochs that a group has committed with its offsets.
     #[doc(hidden)]
-    #[boxed(Sync)]
     pub async fn committed_leader_epochs(&self, group: &str) -> Result<Vec<((Arc<str>, i32), i32)>, Error> {
         let coordinator = Coordinator::new(&self.kafka, group);
         let commits =
@@ -76,7 +73,6 @@ impl Admin {
 
     /// The id of the broker that coordinates a group.
     #[doc(hidden)]
-    #[boxed(Sync)]
     pub async fn group_coordinator(&self, group: &str) -> Result<i32, Error> {
         let coordinator = Coordinator::new(&self.kafka, group);
         coordinator.retry(self.kafka.deadline(), || coordinator.find()).await
@@ -94,15 +90,6 @@ impl Admin {
         offsets: impl IntoIterator<Item = (N, i32, i64)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<(), Error>)>, Error> {
         let asked = non_negative(offsets)?;
-        self.alter_group_offsets_boxed(group, asked).await
-    }
-
-    #[boxed(Sync)]
-    async fn alter_group_offsets_boxed(
-        &self,
-        group: &str,
-        asked: Vec<((Arc<str>, i32), i64)>,
-    ) -> Result<Vec<(Arc<str>, i32, Result<(), Error>)>, Error> {
         if asked.is_empty() {
             return Ok(Vec::new());
         }

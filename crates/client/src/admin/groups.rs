@@ -1,6 +1,7 @@
 //! Listing and deleting groups, and removing their members.
 
-use ottla_lean::{LeanSort, SortedMap, boxed};
+use std::collections::BTreeMap;
+
 use ottla_protocol::messages::{
     delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse},
     leave_group::{LeaveGroupRequest, MemberIdentity},
@@ -70,13 +71,8 @@ impl Admin {
     /// # Errors
     /// No broker returns its groups. If only some fail, [`GroupList::failures`] names them.
     pub async fn list_groups(&self) -> Result<GroupList, Error> {
-        self.list_groups_boxed().await
-    }
-
-    #[boxed(Sync)]
-    async fn list_groups_boxed(&self) -> Result<GroupList, Error> {
         let (mut groups, failures) = self.list_of_brokers::<ListGroups, _>(GROUPS_TOPIC).await?;
-        groups.lean_sort_by(|one, other| one.id.cmp(&other.id));
+        groups.sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list a group while it moves.
         groups.dedup_by(|one, other| one.id == other.id);
         Ok(GroupList { groups, failures })
@@ -119,7 +115,7 @@ impl Admin {
         let attempt = || coordinator.ask(MEMBERS_FROM, request, |told| told.error_code);
         let told = coordinator.retry(self.kafka.deadline(), attempt).await?;
         check(told.error_code, None, || format!("removing members of group {group}"))?;
-        let mut codes = SortedMap::new();
+        let mut codes = BTreeMap::new();
         for member in told.members {
             codes.entry(MemberToRemove::MemberId(member.member_id.into())).or_insert(member.error_code);
             if let Some(id) = member.group_instance_id {

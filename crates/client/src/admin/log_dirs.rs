@@ -1,8 +1,7 @@
 //! The log directories of brokers, and moving replicas between them (KIP-113).
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -120,7 +119,7 @@ impl SplitRequest for DescribeLogDirs {
         let code = if is_denied { ErrorCode::CLUSTER_AUTHORIZATION_FAILED } else { response.error_code };
         check(code, None, || format!("describing the log directories of broker {broker}"))?;
         let mut directories: Vec<_> = response.results.into_iter().map(directory).collect();
-        directories.lean_sort_by(|one, other| one.path.cmp(&other.path));
+        directories.sort_by(|one, other| one.path.cmp(&other.path));
         Ok([(broker, Ok(directories))].into())
     }
 }
@@ -135,7 +134,7 @@ fn directory(told: DescribeLogDirsResult) -> LogDirDescription {
             is_future: it.is_future_key,
         })
         .collect();
-    replicas.lean_sort_by_key(|it| (it.topic.clone(), it.partition));
+    replicas.sort_by_key(|it| (it.topic.clone(), it.partition));
     let error = check(told.error_code, None, || format!("describing directory {}", told.log_dir)).err();
     LogDirDescription {
         path: told.log_dir.into(),
@@ -165,7 +164,7 @@ impl SplitRequest for AlterReplicaLogDirs {
     }
 
     fn request(part: &[(&Replica, &String)]) -> AlterReplicaLogDirsRequest {
-        let mut paths = SortedMap::<&str, Vec<_>>::new();
+        let mut paths = BTreeMap::<&str, Vec<_>>::new();
         for (replica, path) in part {
             paths.entry(path).or_default().push((replica.topic.clone(), replica.partition));
         }

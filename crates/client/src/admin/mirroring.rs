@@ -1,10 +1,9 @@
 //! The calls that only `ottla mirror` needs. They are no part of the client's API, and may change in any version.
 
-use std::{pin::pin, sync::Arc};
+use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_lean::{SortedMap, boxed};
 use ottla_protocol::{
     KEEP_OFFSETS, Records,
     messages::{
@@ -77,7 +76,7 @@ impl Admin {
     ) -> Result<ByPartition<Result<i64, Error>>, Error> {
         let topics = topics_of(batches.keys());
         let cluster = self.kafka.cluster(&topics, self.kafka.deadline()).await?;
-        let (mut results, mut parts) = (ByPartition::new(), SortedMap::<_, Vec<_>>::new());
+        let (mut results, mut parts) = (ByPartition::new(), BTreeMap::<_, Vec<_>>::new());
         for (key, bytes) in batches {
             match cluster.leader(&key.0, key.1) {
                 Ok(leader) => parts.entry(leader).or_default().push((key, bytes)),
@@ -134,7 +133,6 @@ impl Admin {
         Ok(outcomes.filter_map(|(key, result)| Some((key, result.err()?))).collect())
     }
 
-    #[boxed(Sync)]
     async fn write_to(
         &self,
         leader: i32,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::boxed;
 use ottla_protocol::messages::{
     delete_records::{
         DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -125,20 +124,11 @@ impl Admin {
         level: IsolationLevel,
         queries: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
-        let queries =
-            queries.into_iter().map(|(topic, partition, spec)| (topic.into(), partition, spec)).collect();
-        self.list_offsets_boxed(level, queries).await
-    }
-
-    #[boxed(Sync)]
-    async fn list_offsets_boxed(
-        &self,
-        level: IsolationLevel,
-        queries: Vec<(Arc<str>, i32, OffsetSpec)>,
-    ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
-        let has_max_timestamp = queries.iter().any(|(.., spec)| *spec == OffsetSpec::MaxTimestamp);
-        let queries = queries.into_iter().map(|(topic, partition, spec)| (topic, partition, (spec, level)));
-        let queries = Vec::from_iter(queries);
+        let queries: Vec<(Arc<str>, _, _)> = queries
+            .into_iter()
+            .map(|(topic, partition, spec)| (topic.into(), partition, (spec, level)))
+            .collect();
+        let has_max_timestamp = queries.iter().any(|(.., (spec, _))| *spec == OffsetSpec::MaxTimestamp);
         match level {
             _ if has_max_timestamp => self.ask_leaders::<ListOffsets<MAX_TIMESTAMP_FROM>, _>(queries).await,
             IsolationLevel::ReadUncommitted => {

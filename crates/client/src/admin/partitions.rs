@@ -1,6 +1,7 @@
 //! Adding partitions to topics.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_protocol::messages::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
@@ -69,7 +70,7 @@ impl Admin {
             ..CreatePartitionsRequest::default()
         };
         let names = topics.into_iter().map(|topic| topic.topic).collect();
-        let request = |_, left: &SortedSet<&str>| {
+        let request = |_, left: &BTreeSet<&str>| {
             let topics =
                 request.topics.iter().filter(|topic| left.contains(&&*topic.name)).cloned().collect();
             CreatePartitionsRequest { topics, ..request.clone() }

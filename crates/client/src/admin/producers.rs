@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, ProducerState, TopicRequest,
 };
@@ -86,7 +85,7 @@ impl SplitRequest for DescribeProducers {
             let doing = || format!("describing the producers of {}", partition_name(&key));
             let result = check(told.error_code, told.error_message.as_deref(), doing);
             let mut producers: Vec<_> = told.active_producers.into_iter().map(producer).collect();
-            producers.lean_sort_by_key(|it| it.id);
+            producers.sort_by_key(|it| it.id);
             (key, result.map(|()| producers))
         });
         Ok(answers.collect())

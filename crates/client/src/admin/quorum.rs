@@ -1,6 +1,5 @@
 //! The quorum of controllers that stores the cluster's metadata (KIP-595).
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, PartitionRequest, ReplicaState, TopicRequest,
 };
@@ -81,6 +80,6 @@ fn replicas(told: &[ReplicaState]) -> Vec<QuorumReplica> {
         last_caught_up_timestamp: known(told.last_caught_up_timestamp),
     };
     let mut replicas: Vec<_> = told.iter().map(replica).collect();
-    replicas.lean_sort_by_key(|it| it.id);
+    replicas.sort_by_key(|it| it.id);
     replicas
 }

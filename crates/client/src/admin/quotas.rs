@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::{
     Str,
     messages::{
@@ -115,7 +114,7 @@ pub struct QuotaChanges {
 }
 
 /// Limits by name. `None` removes one.
-type NewValues = SortedMap<String, Option<f64>>;
+type NewValues = BTreeMap<String, Option<f64>>;
 
 impl QuotaChanges {
     /// Starts without changes.
@@ -163,7 +162,7 @@ impl Admin {
             values: told.values.into_iter().map(|it| (it.key.into(), it.value)).collect(),
         });
         let mut quotas: Vec<_> = quotas.collect();
-        quotas.lean_sort_by(|one, other| one.entity.cmp(&other.entity));
+        quotas.sort_by(|one, other| one.entity.cmp(&other.entity));
         Ok(quotas)
     }
 
@@ -176,7 +175,7 @@ impl Admin {
         &self,
         changes: impl IntoIterator<Item = QuotaChanges>,
     ) -> Result<Vec<(QuotaEntity, Result<(), Error>)>, Error> {
-        let (mut joined, mut asked) = (SortedMap::<_, NewValues>::new(), Vec::new());
+        let (mut joined, mut asked) = (BTreeMap::<_, NewValues>::new(), Vec::new());
         for QuotaChanges { entity, values } in changes {
             let all = joined.entry(entity.clone()).or_default();
             all.extend(values);

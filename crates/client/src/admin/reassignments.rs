@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::{
     alter_partition_reassignments::{
         AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
@@ -54,7 +53,7 @@ impl Admin {
                 removing: it.removing_replicas,
             })
             .collect();
-        all.lean_sort_by_key(|it| (it.topic.clone(), it.partition));
+        all.sort_by_key(|it| (it.topic.clone(), it.partition));
         Ok(all)
     }
 

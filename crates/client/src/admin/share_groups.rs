@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::messages::{
     alter_share_group_offsets::{
         AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
@@ -150,7 +149,7 @@ impl Admin {
         check(told.error_code, told.error_message.as_deref(), || {
             format!("deleting offsets of group {group}")
         })?;
-        let told: SortedMap<_, _> = told.responses.iter().map(|it| (it.topic_name.as_str(), it)).collect();
+        let told: BTreeMap<_, _> = told.responses.iter().map(|it| (it.topic_name.as_str(), it)).collect();
         let result = |name: &str| {
             let told = told.get(name).ok_or_else(|| unanswered(&format!("topic {name}")))?;
             let doing = || format!("deleting the offsets of group {group} in topic {name}");
@@ -183,7 +182,7 @@ impl SplitRequest for ShareGroupDescribe {
             let doing = || format!("describing group {}", told.group_id);
             let result = check(told.error_code, told.error_message.as_deref(), doing);
             let mut members: Vec<_> = told.members.into_iter().map(member).collect();
-            members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
+            members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
             let group = GroupDescription {
                 group_type: SHARE.into(),
                 protocol_type: SHARE.into(),

@@ -4,10 +4,13 @@
 //! All brokers are asked in parallel, so a silent one does not delay the others. If it does not respond
 //! before the deadline, only its part fails.
 
-use std::{cmp::Ordering, iter, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    sync::Arc,
+};
 
 use futures_util::future::join_all;
-use ottla_lean::{Erased, LeanSort, SortedMap, SortedSet, boxed};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse},
@@ -20,11 +23,7 @@ use crate::{
     error::{Error, ErrorKind},
     kafka::{Kafka, Whom},
     metadata::cluster::Cluster,
-    net::{
-        call::{Call, Request},
-        pool::Purpose,
-        wire::TooLong,
-    },
+    net::{call::Request, wire::TooLong},
 };
 
 /// The most requests that a call has in flight to one broker. Other calls wait behind them.
@@ -45,9 +44,9 @@ pub(super) trait SplitRequest {
     /// The question about an object.
     type Question: Sync;
     /// How brokers are asked.
-    type Request: Request + 'static;
+    type Request: Request;
     /// The answer for an object.
-    type Answer: Clone + Send + Sync + 'static;
+    type Answer: Clone + Send + Sync;
 
     /// The first version that can express the request.
     const VERSION_MIN: i16;
@@ -118,44 +117,22 @@ pub(super) async fn ask_all_until<S: SplitRequest>(
     asked: Vec<(S::Key, S::Question)>,
     deadline: Instant,
 ) -> Result<Answers<S>, Error> {
-    let (objects, numbers) = Typed::<S>::new(&asked);
+    let (objects, numbers) = Objects::<S>::new(&asked);
     let found = ask_objects(kafka, topics, &objects, deadline).await?;
-    let mut answers = Vec::with_capacity(asked.len());
-    for number in numbers {
-        let answer = match &found[&number] {
-            Ok(answer) => Ok(answer.get::<S::Answer>().clone()),
-            Err(error) => Err(error.clone()),
-        };
-        answers.push((objects.0[number].0.clone(), answer));
-    }
-    Ok(answers)
+    Ok(numbers.into_iter().map(|number| (objects.key(number).clone(), found[&number].clone())).collect())
 }
 
 /// The result for one object.
-type Outcome = Result<Erased, Error>;
+type Outcome<S> = Result<<S as SplitRequest>::Answer, Error>;
 
-/// Identifies the objects of a [`SplitRequest`] by number instead of by key, so that the retry loop is compiled once.
-trait Objects: Sync {
-    fn count(&self) -> usize;
-    fn version_min(&self) -> i16;
-    fn several_from(&self) -> Option<i16>;
-    fn part_max(&self) -> usize;
-    fn name(&self, number: usize) -> String;
-    fn coordinator(&self, number: usize) -> Option<(KeyType, &str)>;
-    fn broker(&self, cluster: &Cluster, number: usize, failures: u32) -> Result<i32, Error>;
-    fn request<'a>(&'a self, part: &'a [usize]) -> Box<dyn Call + 'a>;
-    /// Extracts the outcomes from a response. `part` must be sorted.
-    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<SortedMap<usize, Outcome>, Error>;
-}
+/// Each object with its last question, sorted by key. An object's number is its position here.
+struct Objects<'a, S: SplitRequest>(Vec<(&'a S::Key, &'a S::Question)>);
 
-/// Each object with its last question, sorted by key.
-struct Typed<'a, S: SplitRequest>(Vec<(&'a S::Key, &'a S::Question)>);
-
-impl<'a, S: SplitRequest> Typed<'a, S> {
+impl<'a, S: SplitRequest> Objects<'a, S> {
     /// Also returns the number of each object in `asked`.
     fn new(asked: &'a [(S::Key, S::Question)]) -> (Self, Vec<usize>) {
         let mut order = Vec::from_iter(0..asked.len());
-        order.lean_sort_by(|one, other| asked[*one].0.cmp(&asked[*other].0));
+        order.sort_by(|one, other| asked[*one].0.cmp(&asked[*other].0));
         let (mut objects, mut numbers) = (Vec::new(), vec![0; asked.len()]);
         for index in order {
             let (key, question) = &asked[index];
@@ -168,54 +145,24 @@ impl<'a, S: SplitRequest> Typed<'a, S> {
         (Self(objects), numbers)
     }
 
+    fn key(&self, number: usize) -> &'a S::Key {
+        self.0[number].0
+    }
+
     fn select(&self, part: &[usize]) -> Vec<(&'a S::Key, &'a S::Question)> {
-        let mut selected = Vec::with_capacity(part.len());
-        for number in part {
-            selected.push(self.0[*number]);
-        }
-        selected
-    }
-}
-
-impl<S: SplitRequest> Objects for Typed<'_, S> {
-    fn count(&self) -> usize {
-        self.0.len()
+        part.iter().map(|number| self.0[*number]).collect()
     }
 
-    fn version_min(&self) -> i16 {
-        S::VERSION_MIN
-    }
-
-    fn several_from(&self) -> Option<i16> {
-        S::SEVERAL_FROM
-    }
-
-    fn part_max(&self) -> usize {
-        S::PART_MAX
-    }
-
-    fn name(&self, number: usize) -> String {
-        S::name(self.0[number].0)
-    }
-
-    fn coordinator(&self, number: usize) -> Option<(KeyType, &str)> {
-        S::coordinator(self.0[number].0)
-    }
-
-    fn broker(&self, cluster: &Cluster, number: usize, failures: u32) -> Result<i32, Error> {
-        S::broker(cluster, self.0[number].0, failures)
-    }
-
-    fn request<'a>(&'a self, part: &'a [usize]) -> Box<dyn Call + 'a> {
-        Box::new(move |version| S::adapt(S::request(&self.select(part)), version))
-    }
-
-    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<SortedMap<usize, Outcome>, Error> {
-        let mut outcomes = SortedMap::new();
-        for (key, answer) in S::answers(response.take(), &self.select(part))? {
-            let compare: &dyn Fn(&usize) -> Ordering = &|number| self.0[*number].0.cmp(&key);
-            if let Ok(index) = part.binary_search_by(compare) {
-                outcomes.insert(part[index], answer.map(Erased::new));
+    /// Extracts the outcomes from a response. `part` must be sorted.
+    fn outcomes(
+        &self,
+        response: <S::Request as ottla_protocol::Request>::Response,
+        part: &[usize],
+    ) -> Result<BTreeMap<usize, Outcome<S>>, Error> {
+        let mut outcomes = BTreeMap::new();
+        for (key, answer) in S::answers(response, &self.select(part))? {
+            if let Ok(index) = part.binary_search_by(|number| self.key(*number).cmp(&key)) {
+                outcomes.insert(part[index], answer);
             }
         }
         Ok(outcomes)
@@ -223,21 +170,20 @@ impl<S: SplitRequest> Objects for Typed<'_, S> {
 }
 
 /// Returns an outcome for every object.
-#[boxed(Sync)]
-async fn ask_objects(
+async fn ask_objects<S: SplitRequest>(
     kafka: &Kafka,
     topics: &[Arc<str>],
-    objects: &dyn Objects,
+    objects: &Objects<'_, S>,
     deadline: Instant,
-) -> Result<SortedMap<usize, Outcome>, Error> {
+) -> Result<BTreeMap<usize, Outcome<S>>, Error> {
     let mut failures = 0;
-    let mut wanted = Vec::from_iter(0..objects.count());
-    let mut found = SortedMap::new();
+    let mut wanted = Vec::from_iter(0..objects.0.len());
+    let mut found = BTreeMap::new();
     let mut cluster = kafka.cluster(topics, deadline).await?;
     // The metadata may be outdated, so an unknown topic or partition may exist by now.
     let mut is_new = false;
     loop {
-        let mut open = SortedMap::new();
+        let mut open = BTreeMap::new();
         for (number, told) in ask_once(kafka, &cluster, objects, &wanted, failures, deadline).await {
             match told {
                 Err(error)
@@ -266,25 +212,26 @@ async fn ask_objects(
     Ok(found)
 }
 
-async fn ask_once(
+async fn ask_once<S: SplitRequest>(
     kafka: &Kafka,
     cluster: &Cluster,
-    objects: &dyn Objects,
+    objects: &Objects<'_, S>,
     wanted: &[usize],
     failures: u32,
     deadline: Instant,
-) -> Vec<(usize, Outcome)> {
-    let mut brokers = Vec::from_iter(wanted.iter().map(|&number| objects.broker(cluster, number, failures)));
-    let keys = wanted.iter().filter_map(|&number| objects.coordinator(number));
+) -> Vec<(usize, Outcome<S>)> {
+    let mut brokers =
+        Vec::from_iter(wanted.iter().map(|&number| S::broker(cluster, objects.key(number), failures)));
+    let keys = wanted.iter().filter_map(|&number| S::coordinator(objects.key(number)));
     let keys = Vec::from_iter(keys.map(|(key_type, key)| (key.to_owned(), key_type)));
     if let Some(&Ok(any)) = brokers.first().filter(|_| !keys.is_empty()) {
-        let (keys, numbers) = Typed::<FindCoordinator>::new(&keys);
-        let found = ask_broker(kafka, any, &keys, (0..keys.count()).collect(), deadline).await;
+        let (keys, numbers) = Objects::<FindCoordinator>::new(&keys);
+        let found = ask_broker(kafka, any, &keys, (0..keys.0.len()).collect(), deadline).await;
         for (broker, number) in brokers.iter_mut().zip(numbers) {
-            *broker = found[&number].as_ref().map(|node| *node.get::<i32>()).map_err(Error::clone);
+            *broker = found[&number].clone();
         }
     }
-    let mut shares: SortedMap<i32, Vec<usize>> = SortedMap::new();
+    let mut shares: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
     let mut all = Vec::with_capacity(wanted.len());
     for (&number, broker) in wanted.iter().zip(brokers) {
         match broker {
@@ -299,16 +246,15 @@ async fn ask_once(
 }
 
 /// Returns an outcome for each of the sorted numbers. It asks for an object alone if its part was too large.
-#[boxed(Sync)]
-async fn ask_broker(
+async fn ask_broker<S: SplitRequest>(
     kafka: &Kafka,
     broker: i32,
-    objects: &dyn Objects,
+    objects: &Objects<'_, S>,
     mut wanted: Vec<usize>,
     deadline: Instant,
-) -> SortedMap<usize, Outcome> {
-    let mut found = SortedMap::new();
-    for (part_max, in_flight_max) in [(objects.part_max(), PARTS_IN_FLIGHT_MAX), (1, SINGLES_IN_FLIGHT_MAX)] {
+) -> BTreeMap<usize, Outcome<S>> {
+    let mut found = BTreeMap::new();
+    for (part_max, in_flight_max) in [(S::PART_MAX, PARTS_IN_FLIGHT_MAX), (1, SINGLES_IN_FLIGHT_MAX)] {
         let places = &Semaphore::new(in_flight_max);
         let answers = wanted.chunks(part_max).map(|part| async move {
             let _place = places.acquire().await;
@@ -316,21 +262,20 @@ async fn ask_broker(
                 let what = format!("broker {broker} did not respond in time");
                 return (part, Err(Error::new(ErrorKind::Timeout, what)));
             }
-            let least = objects.several_from().filter(|_| part.len() > 1).unwrap_or(objects.version_min());
-            let request = objects.request(part);
-            let response = kafka.ask_erased(Purpose::Calls, broker, least.into(), &*request, deadline).await;
+            let least = S::SEVERAL_FROM.filter(|_| part.len() > 1).unwrap_or(S::VERSION_MIN);
+            let request = |version| S::adapt(S::request(&objects.select(part)), version);
+            let response = kafka.ask(broker, least, request, deadline).await;
             (part, response.and_then(|response| objects.outcomes(response, part)))
         });
         for (part, mut outcomes) in join_all(answers).await {
             for &number in part {
                 let outcome = match &mut outcomes {
-                    Ok(outcomes) => {
-                        outcomes.remove(&number).unwrap_or_else(|| Err(unanswered(&objects.name(number))))
-                    }
+                    Ok(outcomes) => outcomes
+                        .remove(&number)
+                        .unwrap_or_else(|| Err(unanswered(&S::name(objects.key(number))))),
                     Err(error) => Err(error.clone()),
                 };
-                if part.len() == 1 || !outcome.as_ref().is_err_and(|error| is_part_too_large(objects, error))
-                {
+                if part.len() == 1 || !outcome.as_ref().is_err_and(|error| is_part_too_large::<S>(error)) {
                     found.insert(number, outcome);
                 }
             }
@@ -340,11 +285,11 @@ async fn ask_broker(
     found
 }
 
-fn is_part_too_large(objects: &dyn Objects, error: &Error) -> bool {
+fn is_part_too_large<S: SplitRequest>(error: &Error) -> bool {
     // Ottla answers INVALID_REQUEST for the groups whose offsets do not fit into the response.
     let is_refused =
         error.kind() == ErrorKind::UnsupportedVersion || error.code() == Some(ErrorCode::INVALID_REQUEST);
-    (is_refused && objects.several_from().is_some()) || TooLong::find(error).is_some()
+    (is_refused && S::SEVERAL_FROM.is_some()) || TooLong::find(error).is_some()
 }
 
 /// The error for an object if the deadline prevents another attempt.
@@ -360,13 +305,13 @@ pub(super) fn given_up(late: &Error, last: Error) -> Error {
 
 /// The topics of partitions, without duplicates.
 pub(super) fn topics_of<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<Arc<str>> {
-    let topics: SortedSet<Arc<str>> = partitions.map(|(topic, _)| topic.clone()).collect();
+    let topics: BTreeSet<Arc<str>> = partitions.map(|(topic, _)| topic.clone()).collect();
     topics.into_iter().collect()
 }
 
 /// Groups partitions and their questions by topic.
-pub(super) fn by_topic<'a, W>(part: &[(&'a Partition, &'a W)]) -> SortedMap<&'a Arc<str>, Vec<(i32, &'a W)>> {
-    let mut topics: SortedMap<_, Vec<_>> = SortedMap::new();
+pub(super) fn by_topic<'a, W>(part: &[(&'a Partition, &'a W)]) -> BTreeMap<&'a Arc<str>, Vec<(i32, &'a W)>> {
+    let mut topics: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for ((topic, partition), what) in part {
         topics.entry(topic).or_default().push((*partition, *what));
     }

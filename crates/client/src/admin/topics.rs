@@ -1,6 +1,7 @@
 //! Creating, listing and deleting topics.
 
-use ottla_lean::{SortedMap, SortedSet, boxed};
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -125,7 +126,7 @@ impl Admin {
         topics: impl IntoIterator<Item = NewTopic>,
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let topics: Vec<NewTopic> = topics.into_iter().collect();
-        self.create_topics_boxed(topics, false).await
+        self.create_or_validate(topics, false).await
     }
 
     /// Asks whether the cluster would create a topic. It is for the command line, and no part of the stable API.
@@ -134,11 +135,10 @@ impl Admin {
     /// The cluster would refuse, or does not respond in time.
     #[doc(hidden)]
     pub async fn validate_topic(&self, topic: NewTopic) -> Result<(), Error> {
-        self.create_topics_boxed(vec![topic], true).await?.remove(0).1
+        self.create_or_validate(vec![topic], true).await?.remove(0).1
     }
 
-    #[boxed(Sync)]
-    async fn create_topics_boxed(
+    async fn create_or_validate(
         &self,
         topics: Vec<NewTopic>,
         validate_only: bool,
@@ -151,7 +151,7 @@ impl Admin {
         };
         let least = if topics.iter().any(NewTopic::wants_defaults) { DEFAULTS_FROM } else { 0 };
         let names = topics.into_iter().map(|topic| topic.name).collect();
-        let request = |_, left: &SortedSet<&str>| {
+        let request = |_, left: &BTreeSet<&str>| {
             let topics =
                 request.topics.iter().filter(|topic| left.contains(&&*topic.name)).cloned().collect();
             CreateTopicsRequest { topics, ..request.clone() }
@@ -181,18 +181,10 @@ impl Admin {
         names: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
-        self.delete_topics_boxed(names).await
-    }
-
-    #[boxed(Sync)]
-    async fn delete_topics_boxed(
-        &self,
-        names: Vec<String>,
-    ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
         // Older versions have a list of names, newer ones a list of structs.
-        let request = |version, left: &SortedSet<&str>| {
+        let request = |version, left: &BTreeSet<&str>| {
             let left = names.iter().filter(|name| left.contains(&name.as_str()));
             let request =
                 DeleteTopicsRequest { timeout_ms: BROKER_TIMEOUT_MS, ..DeleteTopicsRequest::default() };
@@ -230,11 +222,11 @@ pub(super) async fn by_controller<R: Request>(
     least: i16,
     names: Vec<String>,
     doing: &str,
-    request: impl Fn(i16, &SortedSet<&str>) -> R + Sync,
+    request: impl Fn(i16, &BTreeSet<&str>) -> R + Sync,
     told: impl Fn(&R::Response) -> Vec<Told> + Sync,
 ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
     let (deadline, mut failures) = (kafka.deadline(), 0);
-    let mut done: SortedMap<&str, Result<(), Error>> = SortedMap::new();
+    let mut done: BTreeMap<&str, Result<(), Error>> = BTreeMap::new();
     let is_for_another = |answer: &R::Response| match told(answer)
         .iter()
         .any(|(_, code, _)| *code == ErrorCode::NOT_CONTROLLER)
@@ -244,7 +236,7 @@ pub(super) async fn by_controller<R: Request>(
     };
     loop {
         let is_left = |name: &&str| done.get(name).is_none_or(|done| done.as_ref().is_err_and(may_pass));
-        let left: SortedSet<&str> = names.iter().map(String::as_str).filter(is_left).collect();
+        let left: BTreeSet<&str> = names.iter().map(String::as_str).filter(is_left).collect();
         let asked = |version| request(version, &left);
         let answer = match kafka.call_with(Whom::Controller, least, asked, deadline, is_for_another).await {
             Ok(answer) => told(&answer),
@@ -254,7 +246,7 @@ pub(super) async fn by_controller<R: Request>(
                 break;
             }
         };
-        let answer: SortedMap<_, _> =
+        let answer: BTreeMap<_, _> =
             answer.iter().map(|(name, code, why)| (name.as_str(), (*code, why.as_deref()))).collect();
         for name in left {
             done.insert(name, outcome(name, doing, answer.get(name).copied()));

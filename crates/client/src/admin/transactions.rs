@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::{LeanSort, boxed};
 use ottla_protocol::messages::{
     describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse},
     init_producer_id::COPIED_IDS,
@@ -64,14 +63,9 @@ impl Admin {
     /// # Errors
     /// No broker returns its ids. If only some fail, [`TransactionList::failures`] names them.
     pub async fn list_transactions(&self) -> Result<TransactionList, Error> {
-        self.list_transactions_boxed().await
-    }
-
-    #[boxed(Sync)]
-    async fn list_transactions_boxed(&self) -> Result<TransactionList, Error> {
         let (mut transactions, failures) =
             self.list_of_brokers::<ListTransactions<false>, _>(TRANSACTIONS_TOPIC).await?;
-        transactions.lean_sort_by(|one, other| one.id.cmp(&other.id));
+        transactions.sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list an id while it moves.
         transactions.dedup_by(|one, other| one.id == other.id);
         Ok(TransactionList { transactions, failures })
@@ -151,7 +145,7 @@ impl<const TO_COPY: bool> SplitRequest for DescribeTransactions<TO_COPY> {
             let id = String::from(told.transactional_id);
             let mut partitions: Vec<_> =
                 flatten(told.topics.into_iter().map(|it| (it.topic, it.partitions))).collect();
-            partitions.lean_sort();
+            partitions.sort();
             let description = TransactionDescription {
                 state: told.transaction_state.into(),
                 producer_id: told.producer_id,

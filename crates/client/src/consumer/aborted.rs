@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::fetch::AbortedTransaction;
 use ottla_records::{BatchHeader, ControlRecord, RecordBatch};
 
@@ -20,7 +19,7 @@ impl Aborted {
     pub(super) fn new(told: &[AbortedTransaction]) -> Self {
         let mut ahead: Vec<(i64, i64)> =
             told.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect();
-        ahead.lean_sort_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
+        ahead.sort_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
         Self { ahead, producers: HashSet::new() }
     }
 

@@ -4,13 +4,12 @@
 //! It runs as one of the futures in [`Drivers`](crate::drivers::Drivers). Each broker has at most one fetch
 //! and one round of lookups in flight.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{
     future::BoxFuture,
     stream::{FuturesUnordered, StreamExt},
 };
-use ottla_lean::SortedMap;
 use ottla_protocol::messages::{
     fetch::{FetchRequest, FetchResponse},
     list_offsets::ListOffsetsResponse,
@@ -74,7 +73,7 @@ impl SharedConsumer {
 }
 
 impl Lags for SharedConsumer {
-    fn add_lags(&self, lags: &mut SortedMap<Arc<str>, u64>) {
+    fn add_lags(&self, lags: &mut BTreeMap<Arc<str>, u64>) {
         for (key, partition) in &self.state.lock().partitions {
             let lag = lags.entry(key.topic.clone()).or_default();
             *lag = lag.saturating_add(partition.lag());

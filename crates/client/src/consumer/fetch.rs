@@ -1,8 +1,11 @@
 //! Builds Fetch requests and interprets the responses.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::{
     ErrorCode, Records, Str, Uuid,
     messages::fetch::{
@@ -44,7 +47,7 @@ pub(super) struct Asked {
     /// The version of the request.
     pub(super) version: i16,
     /// All partitions that the response may cover.
-    wanted: SortedMap<Key, Want>,
+    wanted: BTreeMap<Key, Want>,
     /// The request is for a single partition, outside of any session.
     is_alone: bool,
     /// Some partitions of the broker were left out, because enough of their data waits for the reader.
@@ -78,7 +81,7 @@ impl ConsumerState {
     /// Builds the next Fetch request for a broker. `version` is the newest that the broker supports, and
     /// `into` the number of bytes reserved for records. `None` if there is nothing to fetch now.
     pub(super) fn ask(&mut self, source: i32, version: i16, into: usize, now: Instant) -> Option<Asked> {
-        let mut wanted: SortedMap<Key, Want> = SortedMap::new();
+        let mut wanted: BTreeMap<Key, Want> = BTreeMap::new();
         let mut order: Vec<(u64, Key)> = Vec::new();
         let mut some_are_full = false;
         for (key, partition) in self.fetchable(source, now) {
@@ -104,7 +107,7 @@ impl ConsumerState {
         }
         // The partition that had records most recently goes last. So each partition is first at some time,
         // and the first one gets a whole batch even if it is large.
-        order.lean_sort();
+        order.sort();
         let order = order.into_iter().map(|(_, key)| key).filter(|key| wanted.contains_key(key)).collect();
         let has_ids = wanted.values().all(|want| want.topic_id != NO_ID);
         let version = if has_ids { version } else { version.min(BY_ID_FROM - 1) };
@@ -125,7 +128,7 @@ impl ConsumerState {
         Some(Asked { request, version, wanted, is_alone: alone.is_some(), some_are_full })
     }
 
-    fn next_alone(&mut self, source: i32, wanted: &SortedMap<Key, Want>) -> Option<Key> {
+    fn next_alone(&mut self, source: i32, wanted: &BTreeMap<Key, Want>) -> Option<Key> {
         let alone = &mut self.brokers.get_mut(&source)?.alone;
         while let Some(key) = alone.pop_front() {
             if wanted.contains_key(&key) {
@@ -138,7 +141,7 @@ impl ConsumerState {
     fn request(
         &self,
         ask: Ask,
-        wanted: &SortedMap<Key, Want>,
+        wanted: &BTreeMap<Key, Want>,
         by_id: bool,
         max_wait: Duration,
         into: usize,
@@ -451,7 +454,7 @@ struct Topics<'a> {
     by_name: HashMap<&'a str, &'a Arc<str>>,
 }
 
-fn topics_of(wanted: &SortedMap<Key, Want>) -> Topics<'_> {
+fn topics_of(wanted: &BTreeMap<Key, Want>) -> Topics<'_> {
     let by_id = wanted.iter().map(|(key, want)| (want.topic_id.into(), &key.topic)).collect();
     let by_name = wanted.keys().map(|key| (&*key.topic, &key.topic)).collect();
     Topics { by_id, by_name }

@@ -1,9 +1,8 @@
 //! Requests for offsets. ListOffsets finds where to start, and which offsets exist. OffsetForLeaderEpoch
 //! finds out whether the records that were read still exist.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -57,7 +56,7 @@ impl Listing {
 
 /// Builds the request for these lookups.
 pub(super) fn listing_request(listings: &[Listing], isolation_level: i8) -> ListOffsetsRequest {
-    let mut topics: SortedMap<&Arc<str>, Vec<ListOffsetsPartition>> = SortedMap::new();
+    let mut topics: BTreeMap<&Arc<str>, Vec<ListOffsetsPartition>> = BTreeMap::new();
     for listing in listings {
         topics.entry(&listing.key.topic).or_default().push(ListOffsetsPartition {
             partition_index: listing.key.partition,
@@ -81,7 +80,7 @@ pub(super) fn listing_request(listings: &[Listing], isolation_level: i8) -> List
 
 /// Builds the request for these checks.
 pub(super) fn check_request(checks: &[Check]) -> OffsetForLeaderEpochRequest {
-    let mut topics: SortedMap<&Arc<str>, Vec<OffsetForLeaderPartition>> = SortedMap::new();
+    let mut topics: BTreeMap<&Arc<str>, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
     for check in checks {
         topics.entry(&check.key.topic).or_default().push(OffsetForLeaderPartition {
             partition: check.key.partition,

@@ -1,6 +1,7 @@
 //! [`Consumer`]: the public interface for reading partitions.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     future::poll_fn,
     pin::Pin,
@@ -13,7 +14,6 @@ use std::{
 };
 
 use futures_util::{future::BoxFuture, stream::Stream};
-use ottla_lean::SortedSet;
 use ottla_protocol::ErrorCode;
 use tokio::time::Instant;
 
@@ -669,7 +669,7 @@ impl Drop for Consumer {
 
 impl fmt::Debug for Consumer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let topics: SortedSet<Arc<str>> = self.assignment().into_iter().map(|(topic, _)| topic).collect();
+        let topics: BTreeSet<Arc<str>> = self.assignment().into_iter().map(|(topic, _)| topic).collect();
         f.debug_struct("Consumer").field("topics", &topics).finish_non_exhaustive()
     }
 }

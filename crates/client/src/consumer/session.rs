@@ -1,7 +1,8 @@
 //! A fetch session with one broker (KIP-227). The first request names all partitions, and later ones only the
 //! changes.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_protocol::ErrorCode;
 
 use super::partition::{Key, Position};
@@ -49,13 +50,13 @@ pub(super) struct Session {
     epoch: i32,
     by_id: bool,
     /// The partitions that the broker knows in this session.
-    told: SortedMap<Key, Want>,
+    told: BTreeMap<Key, Want>,
 }
 
 impl Session {
     /// Builds the session part of a request for exactly these partitions. `order` contains the keys of
     /// `wanted`: brokers fill the response in this order.
-    pub(super) fn ask(&mut self, wanted: &SortedMap<Key, Want>, order: Vec<Key>, by_id: bool) -> Ask {
+    pub(super) fn ask(&mut self, wanted: &BTreeMap<Key, Want>, order: Vec<Key>, by_id: bool) -> Ask {
         if self.id == 0 || self.by_id != by_id {
             // The request for a new session names the old one, which ends it.
             let ask =
@@ -130,13 +131,13 @@ mod tests {
         Key { topic: "orders".into(), partition }
     }
 
-    fn wanted(partitions: &[(i32, i64)]) -> SortedMap<Key, Want> {
+    fn wanted(partitions: &[(i32, i64)]) -> BTreeMap<Key, Want> {
         let want =
             |offset| Want { generation: 0, position: Position::at(offset), leader_epoch: 3, topic_id: ID };
         partitions.iter().map(|(partition, offset)| (key(*partition), want(*offset))).collect()
     }
 
-    fn ask(session: &mut Session, wanted: &SortedMap<Key, Want>) -> (i32, i32, Vec<i32>, Vec<i32>) {
+    fn ask(session: &mut Session, wanted: &BTreeMap<Key, Want>) -> (i32, i32, Vec<i32>, Vec<i32>) {
         let ask = session.ask(wanted, wanted.keys().cloned().collect(), true);
         let forgotten = ask.forgotten.iter().map(|(key, _)| key.partition).collect();
         let named = ask.named.iter().map(|key| key.partition).collect();

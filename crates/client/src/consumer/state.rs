@@ -4,9 +4,14 @@
 //! Reader and driver share the state through a lock. The reader takes the lock once per chunk, not once per
 //! record.
 
-use std::{cell::Cell, collections::VecDeque, sync::Arc, task::Waker, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+    task::Waker,
+    time::Duration,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use tokio::time::Instant;
 
 use super::{
@@ -106,8 +111,8 @@ struct Refreshing {
 pub(super) struct ConsumerState {
     pub(super) config: Arc<ConsumerConfig>,
     pub(super) client: Arc<ClientConfig>,
-    pub(super) partitions: SortedMap<Key, Partition>,
-    pub(super) brokers: SortedMap<i32, Broker>,
+    pub(super) partitions: BTreeMap<Key, Partition>,
+    pub(super) brokers: BTreeMap<i32, Broker>,
     pub(super) cluster: Option<Arc<Cluster>>,
     refreshing: Refreshing,
     /// The partitions with something for the reader.
@@ -140,8 +145,8 @@ impl ConsumerState {
         Self {
             config,
             client,
-            partitions: SortedMap::new(),
-            brokers: SortedMap::new(),
+            partitions: BTreeMap::new(),
+            brokers: BTreeMap::new(),
             cluster: None,
             refreshing: Refreshing::default(),
             ready: VecDeque::new(),
@@ -406,16 +411,16 @@ impl ConsumerState {
         let is_too_old_at = last.map(|last| last + self.client.metadata_max_age);
         if !plan.is_later(if *is_wanted { *not_before } else { is_too_old_at }, now) {
             *is_under_way = true;
-            let topics: SortedSet<&Arc<str>> = self.partitions.keys().map(|key| &key.topic).collect();
+            let topics: BTreeSet<&Arc<str>> = self.partitions.keys().map(|key| &key.topic).collect();
             plan.steps.push(Step::Refresh(topics.into_iter().cloned().collect()));
         }
     }
 
     /// Plans lookups. Returns the brokers that may have something to fetch.
-    fn plan_lookups(&mut self, plan: &mut Plan, now: Instant) -> SortedSet<i32> {
-        let mut sources = SortedSet::new();
-        let mut listings: SortedMap<i32, Vec<Listing>> = SortedMap::new();
-        let mut checks: SortedMap<i32, Vec<Check>> = SortedMap::new();
+    fn plan_lookups(&mut self, plan: &mut Plan, now: Instant) -> BTreeSet<i32> {
+        let mut sources = BTreeSet::new();
+        let mut listings: BTreeMap<i32, Vec<Listing>> = BTreeMap::new();
+        let mut checks: BTreeMap<i32, Vec<Check>> = BTreeMap::new();
         for (key, partition) in &mut self.partitions {
             partition.replica = partition.replica.filter(|(_, until)| *until > now);
             partition.leader_only_until = partition.leader_only_until.filter(|until| *until > now);
@@ -446,7 +451,7 @@ impl ConsumerState {
         sources
     }
 
-    fn plan_fetches(&mut self, plan: &mut Plan, sources: &SortedSet<i32>, now: Instant, share: usize) {
+    fn plan_fetches(&mut self, plan: &mut Plan, sources: &BTreeSet<i32>, now: Instant, share: usize) {
         self.is_short_of_space = false;
         if self.is_claiming {
             return;
@@ -460,7 +465,7 @@ impl ConsumerState {
         let least = self.config.max_partition_fetch_bytes.min(most).min(ahead_max);
         let least = least.min(fair.max(self.batch_bytes)).max(1);
         let mut sources: Vec<i32> = sources.iter().copied().collect();
-        sources.lean_sort_by_key(|source| self.brokers.get(source).map(|broker| broker.last_fetch));
+        sources.sort_by_key(|source| self.brokers.get(source).map(|broker| broker.last_fetch));
         for source in sources {
             let used = self.untaken + self.brokers.values().map(|broker| broker.in_flight).sum::<usize>();
             let full = self.has_full_partition(source);
@@ -626,6 +631,6 @@ impl ConsumerState {
     }
 }
 
-fn is_asked(brokers: &SortedMap<i32, Broker>, leader: i32) -> bool {
+fn is_asked(brokers: &BTreeMap<i32, Broker>, leader: i32) -> bool {
     brokers.get(&leader).is_some_and(|broker| broker.is_asked)
 }

@@ -1,8 +1,7 @@
 //! [`Cluster`]: a snapshot of the cluster's metadata.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode,
     messages::metadata::{
@@ -30,11 +29,11 @@ pub(crate) struct Cluster {
     pub(crate) behind_since: Option<Instant>,
     /// The broker that changes topics. `None` during an election.
     pub(crate) controller: Option<i32>,
-    pub(crate) brokers: SortedMap<i32, Broker>,
+    pub(crate) brokers: BTreeMap<i32, Broker>,
     /// The broker that has answered, if its address tells that.
     pub(crate) source: Option<i32>,
     /// The requested topics, or the error for each.
-    pub(crate) topics: SortedMap<Arc<str>, Result<Topic, ErrorCode>>,
+    pub(crate) topics: BTreeMap<Arc<str>, Result<Topic, ErrorCode>>,
 }
 
 /// A topic.
@@ -42,7 +41,7 @@ pub(crate) struct Cluster {
 pub(crate) struct Topic {
     /// The topic id (KIP-516), or zero if the brokers do not support ids.
     pub(crate) id: [u8; 16],
-    pub(crate) partitions: SortedMap<i32, Leadership>,
+    pub(crate) partitions: BTreeMap<i32, Leadership>,
 }
 
 /// The leader of a partition.
@@ -68,7 +67,7 @@ impl Cluster {
     /// The response names no broker, which happens shortly after a broker has started. Another broker may
     /// know more.
     pub(crate) fn told(response: &MetadataResponse, before: Option<&Self>) -> Result<Self, Error> {
-        let brokers: SortedMap<i32, Broker> = response.brokers.iter().filter_map(broker).collect();
+        let brokers: BTreeMap<i32, Broker> = response.brokers.iter().filter_map(broker).collect();
         if brokers.is_empty() {
             return Err(Error::new(ErrorKind::Retriable, "the broker does not know the cluster yet"));
         }
@@ -134,7 +133,7 @@ impl Cluster {
         !self.topics.is_empty() && self.topics.values().all(lacks_leaders)
     }
 
-    pub(crate) fn addresses(&self) -> SortedMap<i32, Address> {
+    pub(crate) fn addresses(&self) -> BTreeMap<i32, Address> {
         self.brokers.iter().map(|(id, broker)| (*id, broker.address.clone())).collect()
     }
 }

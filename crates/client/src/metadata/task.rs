@@ -7,7 +7,6 @@
 use std::{collections::HashMap, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::future::poll_fn;
-use ottla_lean::{LeanSort, task::spawn_on};
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use tokio::{
     runtime::Handle,
@@ -75,7 +74,7 @@ impl Metadata {
             trouble: FailureLog::default(),
             replacements: OncePerMinute::default(),
         };
-        spawn_on(runtime, task.run());
+        runtime.spawn(task.run());
         Self { requests, found }
     }
 
@@ -228,7 +227,7 @@ impl Task {
         }
         // The broker with the open connection may be the only one that is behind.
         if known.is_none_or(|known| known.behind_since.is_none()) {
-            brokers.lean_sort_by_key(|broker| !self.pool.is_up(broker, Purpose::Calls));
+            brokers.sort_by_key(|broker| !self.pool.is_up(broker, Purpose::Calls));
         }
         in_turn(brokers, seeds)
     }

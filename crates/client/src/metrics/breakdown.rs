@@ -1,8 +1,7 @@
 //! Metrics by broker and by topic. They change once per request or batch, never per record.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 
 use super::Latency;
@@ -55,7 +54,7 @@ pub(crate) type Row<V> = Arc<Mutex<V>>;
 
 /// Metrics for a bounded number of keys.
 #[derive(Debug, Default)]
-pub(crate) struct Breakdown<K, V>(Mutex<SortedMap<K, Row<V>>>);
+pub(crate) struct Breakdown<K, V>(Mutex<BTreeMap<K, Row<V>>>);
 
 impl<K: Clone + Ord, V: Clone + Default> Breakdown<K, V> {
     /// The metrics of a key. If there are too many keys, no snapshot shows them.
@@ -72,7 +71,7 @@ impl<K: Clone + Ord, V: Clone + Default> Breakdown<K, V> {
         update(&mut self.row(key).lock());
     }
 
-    pub(super) fn snapshot(&self) -> SortedMap<K, V> {
+    pub(super) fn snapshot(&self) -> BTreeMap<K, V> {
         self.0.lock().iter().map(|(key, row)| (key.clone(), row.lock().clone())).collect()
     }
 }

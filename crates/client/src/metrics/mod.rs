@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -136,7 +135,7 @@ impl Latency {
 /// Something with a lag to report.
 pub(crate) trait Lags: Send + Sync {
     /// Adds the number of unread records of each topic.
-    fn add_lags(&self, lags: &mut SortedMap<Arc<str>, u64>);
+    fn add_lags(&self, lags: &mut BTreeMap<Arc<str>, u64>);
 }
 
 /// The consumers that may still exist.
@@ -289,7 +288,7 @@ impl Counters {
     /// A snapshot. `held` is the number of bytes that consumers hold.
     pub(crate) fn snapshot(&self, held: u64) -> Metrics {
         let consumers: Vec<_> = self.consumers.0.lock().iter().filter_map(Weak::upgrade).collect();
-        let mut lags = SortedMap::new();
+        let mut lags = BTreeMap::new();
         consumers.iter().for_each(|consumer| consumer.add_lags(&mut lags));
         // An assigned topic has a lag before any of its records was read.
         lags.keys().for_each(|topic| drop(self.topics.row(topic)));
@@ -328,8 +327,8 @@ impl Counters {
             throttle_time,
             producer,
             consumer,
-            brokers: self.brokers.snapshot().into(),
-            topics: topics.into(),
+            brokers: self.brokers.snapshot(),
+            topics,
         }
     }
 }
@@ -374,7 +373,7 @@ mod tests {
     fn the_lag_covers_existing_consumers() {
         struct Behind;
         impl Lags for Behind {
-            fn add_lags(&self, lags: &mut SortedMap<Arc<str>, u64>) {
+            fn add_lags(&self, lags: &mut BTreeMap<Arc<str>, u64>) {
                 *lags.entry("orders".into()).or_default() += 7;
             }
         }

@@ -10,7 +10,6 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use ottla_lean::{Erased, task::spawn_on};
 use ottla_protocol::{
     EncodeError, Encoder, Piece, Str, encode_request, messages::sasl_handshake::SaslHandshakeRequest,
 };
@@ -25,7 +24,7 @@ use tracing::Instrument;
 pub(crate) use super::exchange::{Failure, Sent};
 use super::{
     address::{Address, Greeted},
-    call::{Call, Request},
+    call::Request,
     cluster_id::{self, Incarnation, KnownCluster},
     connector::Connector,
     exchange::{End, Exchange, Job},
@@ -34,6 +33,7 @@ use super::{
     sasl::session::Session,
     stream::Stream,
     versions::{Api, Versions, Wanted},
+    wire::read_answer,
     wire::{TooLong, Wire},
 };
 use crate::{
@@ -122,7 +122,7 @@ impl Connection {
         let span = tracing::debug_span!("connection", broker);
         let traffic = Arc::<Traffic>::default();
         let driver = Driver { address, broker, settings, jobs: taken, tell, traffic: traffic.clone() };
-        spawn_on(runtime, driver.run().instrument(span));
+        runtime.spawn(driver.run().instrument(span));
         Self { jobs, state, last_correlation_id: Arc::default(), traffic, client_id, incarnation }
     }
 
@@ -166,25 +166,18 @@ impl Connection {
         answer_max: usize,
         deadline: impl Into<Option<Instant>>,
     ) -> Result<R::Response, Failure> {
-        self.call_erased(wanted.into(), &request, answer_max, deadline.into()).await.map(Erased::take)
-    }
-
-    /// Like [`call`](Self::call), for any API.
-    pub(crate) async fn call_erased(
-        &self,
-        wanted: Wanted,
-        call: &dyn Call,
-        answer_max: usize,
-        deadline: Option<Instant>,
-    ) -> Result<Erased, Failure> {
-        let api = call.api();
+        let wanted = wanted.into();
+        let deadline = deadline.into();
+        let api = Api::of::<R>();
         let calling = async {
             let version = self.versions().await?.choose(api, wanted)?;
-            let encode = |out: &mut Encoder, id| call.encode(out, id, &self.client_id, version);
+            let encode = |out: &mut Encoder, id| {
+                encode_request(out, id, Some(&self.client_id), version, &request(version))
+            };
             let answered = self.queue(api, version, &encode, &[], Some(answer_max), deadline)?;
             let frame =
                 answered.await.unwrap_or_else(|_| Err(Failure { sent: Sent::Maybe, error: ended() }))?;
-            call.decode(&frame, version).map_err(|error| Failure { sent: Sent::Maybe, error })
+            read_answer::<R>(&frame, version).map_err(|error| Failure { sent: Sent::Maybe, error })
         };
         calling.instrument(tracing::debug_span!("call", api = api.name)).await
     }

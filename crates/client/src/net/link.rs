@@ -7,7 +7,6 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use ottla_lean::boxed;
 use ottla_names::Names;
 use tokio::time::{Instant, timeout};
 
@@ -30,7 +29,6 @@ use crate::{
 ///
 /// # Errors
 /// The address is invalid, or its name cannot be resolved.
-#[boxed]
 pub async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     let Address { host, port } = address.parse().map_err(io::Error::other)?;
     Ok(Names::default().look_up(&host, port).await?.all)
@@ -104,7 +102,6 @@ impl Links {
         }
     }
 
-    #[boxed]
     async fn connect(&self, address: &str, shakes_hands: bool) -> Result<Link, Error> {
         let settings = &self.settings;
         let within = settings.connect_timeout;

@@ -3,9 +3,12 @@
 //! Requests that a broker may delay have separate connections. Otherwise, all requests behind them would be
 //! delayed too.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::Instant};
 
@@ -76,7 +79,7 @@ pub(crate) struct Pool {
 struct Open {
     connections: HashMap<(Peer, Purpose), Kept>,
     /// The addresses of the cluster's brokers.
-    addresses: SortedMap<i32, Address>,
+    addresses: BTreeMap<i32, Address>,
     /// `None` before the first metadata.
     cluster: Option<KnownCluster>,
     jitter: Jitter,
@@ -100,7 +103,7 @@ impl Pool {
         jitter: Jitter,
     ) -> Self {
         let settings = ConnectionSettings { counters, ..ConnectionSettings::new(&config, connector) };
-        let open = Open { connections: HashMap::new(), addresses: SortedMap::new(), cluster: None, jitter };
+        let open = Open { connections: HashMap::new(), addresses: BTreeMap::new(), cluster: None, jitter };
         Self { runtime, settings, config, open: Mutex::new(open) }
     }
 
@@ -187,7 +190,7 @@ impl Pool {
 
     /// Updates the cluster and the addresses of its brokers. Drops connections to another cluster, to brokers that have
     /// disappeared or moved, and to bootstrap addresses, which are no longer needed. Each ends after its pending requests.
-    pub(crate) fn set_cluster(&self, cluster: KnownCluster, addresses: SortedMap<i32, Address>) {
+    pub(crate) fn set_cluster(&self, cluster: KnownCluster, addresses: BTreeMap<i32, Address>) {
         let mut open = self.open.lock();
         open.connections.retain(|(peer, _), kept| match peer {
             Peer::Seed(_) => false,

@@ -1,6 +1,7 @@
 //! Reports the outcome of each record to its sender.
 
 use std::{
+    collections::BTreeMap,
     error, fmt, mem,
     pin::Pin,
     sync::Arc,
@@ -8,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{BatchError, RecordBatch, walk};
 use parking_lot::Mutex;
 
@@ -48,7 +48,7 @@ pub(crate) struct FailedBatch {
     /// The error of all records that are not in `invalid`.
     pub(crate) error: Error,
     /// The errors of individual records that the broker named, by index in the batch.
-    pub(crate) invalid: SortedMap<u32, Error>,
+    pub(crate) invalid: BTreeMap<u32, Error>,
     /// The uncompressed batch. Its records are returned to their senders from here.
     pub(crate) batch: Bytes,
 }
@@ -83,7 +83,7 @@ impl Outcome {
         if left.is_empty() {
             return;
         }
-        left.lean_sort();
+        left.sort();
         let mut left = left.into_iter().peekable();
         let batch = &failed.batch;
         self.each_record(batch, |index, record| {
@@ -410,7 +410,7 @@ mod tests {
 
     fn late(batch: Bytes) -> FailedBatch {
         let error = Error::new(ErrorKind::Timeout, "no answer").of_record(Written::Maybe, "gave up");
-        FailedBatch { error, invalid: SortedMap::new(), batch }
+        FailedBatch { error, invalid: BTreeMap::new(), batch }
     }
 
     #[test]

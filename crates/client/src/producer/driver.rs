@@ -1,10 +1,14 @@
 //! The background work of a producer. It sends batches that are full or due to the leaders, and handles all
 //! timeouts.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::messages::{
     init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
     produce::ProduceRequest,
@@ -53,7 +57,7 @@ pub(super) struct Driver {
     events: FuturesUnordered<Pin<Box<dyn Future<Output = Event> + Send>>>,
     /// The cluster that the accumulator's ids and sequence numbers belong to.
     incarnation: Incarnation,
-    links: SortedMap<Route, Link>,
+    links: BTreeMap<Route, Link>,
     refresh: Refresh,
     /// Limits log messages about missing topics and partitions.
     missing: OncePerMinute,
@@ -113,7 +117,7 @@ impl Driver {
             compressor,
             events: FuturesUnordered::new(),
             incarnation: Incarnation::default(),
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             refresh: Refresh::default(),
             missing: OncePerMinute::default(),
             stalls: OncePerMinute::default(),
@@ -182,7 +186,7 @@ impl Driver {
         self.stalls.say(Instant::now(), || {
             let stalls = self.shared.change(|state| state.accumulator.take_stalls());
             let Some((topic, partition, error)) = stalls.first() else { return };
-            let topics: SortedSet<&str> = stalls.iter().map(|(topic, ..)| &**topic).collect();
+            let topics: BTreeSet<&str> = stalls.iter().map(|(topic, ..)| &**topic).collect();
             let topics: Vec<&str> = topics.into_iter().take(TOPICS_LOGGED_MAX).collect();
             let (topic, partitions) = (&**topic, stalls.len());
             tracing::warn!(partitions, ?topics, topic, partition, %error, "partitions take no records");
@@ -385,7 +389,7 @@ impl Driver {
         }
         // The brokers may have new addresses, so connect again at once.
         self.links.values_mut().for_each(|link| link.down_until = link.down_until.map(|_| Instant::now()));
-        let known: SortedSet<i32> = cluster.brokers.keys().copied().collect();
+        let known: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
         self.links.retain(|route, link| known.contains(&route.broker) || link.is_connecting);
         let missing = self.shared.change(|state| {
             state.accumulator.learn(&cluster, wall, now);

@@ -5,10 +5,13 @@
 //! unavailable. Sizes are of uncompressed batches. These are kept until the broker responds, and count
 //! against the memory budget.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, BatchHeader, BuildError, RecordBatch, Sequence, TimestampMs};
 
 use super::{
@@ -251,7 +254,7 @@ impl Partition {
     pub(crate) fn refused_because_of(
         &mut self,
         batch: BatchNumber,
-        invalid: SortedMap<u32, Error>,
+        invalid: BTreeMap<u32, Error>,
         others: &Error,
     ) -> Option<Settled> {
         let mut settled = self.failed(batch, Attempt::Failed, others)?;
@@ -401,7 +404,7 @@ impl Partition {
     fn give_up(&mut self, batch: BatchNumber, written: Written, error: &Error) -> Option<Settled> {
         let error = self.of_record(written, error);
         self.settle(batch, |closed| {
-            Err(FailedBatch { error, invalid: SortedMap::new(), batch: closed.bytes().clone() })
+            Err(FailedBatch { error, invalid: BTreeMap::new(), batch: closed.bytes().clone() })
         })
     }
 
@@ -545,7 +548,7 @@ mod tests {
         let mut tested = TestPartition::new();
         let mut delivery = tested.append("x", Duration::ZERO);
         let batch = tested.send(LIMITS.linger).unwrap().batch;
-        let invalid = SortedMap::from([(1, Error::new(ErrorKind::InvalidRecord, "no key"))]);
+        let invalid = BTreeMap::from([(1, Error::new(ErrorKind::InvalidRecord, "no key"))]);
         let others = Error::new(ErrorKind::Retriable, "another record is invalid");
         let settled = tested.partition.refused_because_of(batch, invalid, &others);
         tested.tell(settled);

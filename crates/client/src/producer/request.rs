@@ -1,9 +1,8 @@
 //! Builds produce requests, and interprets the responses for each batch.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Records, Str, Uuid,
     messages::produce::{
@@ -69,7 +68,7 @@ pub(super) fn outgoing(
     let are_ids_known = shipments.iter().all(|shipment| shipment.topic_id != [0; 16]);
     let version = if are_ids_known { newest } else { newest.min(BY_ID_FROM - 1) };
     let mut batches = Vec::with_capacity(shipments.len());
-    let mut topics: SortedMap<&str, TopicProduceData> = SortedMap::new();
+    let mut topics: BTreeMap<&str, TopicProduceData> = BTreeMap::new();
     let records = encode(shipments, compressor)?;
     for ((id, shipment), [header, body]) in (0..).zip(shipments).zip(&records) {
         let (topic, topic_id) = (Str::from(&*shipment.topic), Uuid::from(shipment.topic_id));

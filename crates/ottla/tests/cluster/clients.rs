@@ -1,8 +1,7 @@
 //! Tests that clients see one cluster, and that changes on one broker reach the others.
 
-use std::{io::Write, process::Stdio, time::Duration};
+use std::{collections::BTreeSet, io::Write, process::Stdio, time::Duration};
 
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -73,13 +72,13 @@ fn three_brokers_act_as_one_cluster() {
     produce(&deployment, &["orders"], "a\nb\n");
     produce(&deployment, &["orders", "--transactional-id", "shop"], "c\nd\n");
     let read = deployment.ask(2, "consume orders --group billing --read-committed -n 4");
-    assert_eq!(SortedSet::from_iter(read.lines()), ["a", "b", "c", "d"].into());
+    assert_eq!(BTreeSet::from_iter(read.lines()), ["a", "b", "c", "d"].into());
     let fetch = OffsetFetchRequest { group_id: "billing".into(), topics: None, ..Default::default() };
     let mut answers = Vec::from_iter(deployment.addresses().into_iter().map(|address| {
         let mut client = TestClient::connect(address);
         (client.call(4, &ListGroupsRequest::default()).groups.len(), client.call(7, &fetch).error_code)
     }));
-    answers.lean_sort_by_key(|(groups, _)| *groups);
+    answers.sort_by_key(|(groups, _)| *groups);
     assert_eq!(
         answers,
         [(0, ErrorCode::NOT_COORDINATOR), (0, ErrorCode::NOT_COORDINATOR), (1, ErrorCode::NONE)]

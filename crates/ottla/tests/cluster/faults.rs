@@ -1,11 +1,11 @@
 //! Brokers and servers fail under load. No record is lost or doubled, and no group rebalances.
 
 use std::{
+    collections::BTreeSet,
     env, thread,
     time::{Duration, Instant},
 };
 
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -37,7 +37,7 @@ fn rounds() -> usize {
 /// Prints the median of some times. It must be within the limit if there are several rounds, and with
 /// `OTTLA_CHECK_TIMES=1` even if there is only one.
 fn report(what: &str, mut times: Vec<Duration>, limit: Duration) {
-    times.lean_sort();
+    times.sort();
     let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
     let limit = if times.len() > 1 { limit } else { time_limit(limit).min(STALL_MAX) };
     println!("{what}: median {median:.2?} (limit {limit:?}), longest {longest:.2?}, {} rounds", times.len());
@@ -275,7 +275,7 @@ fn the_others_take_over_a_thousand_partitions() {
                 let led = ends
                     .filter(|end| end.error_code.is_none())
                     .inspect(|end| assert_eq!(end.offset, round as i64));
-                led.map(|end| end.partition_index).collect::<SortedSet<_>>().len() == PARTITIONS as usize
+                led.map(|end| end.partition_index).collect::<BTreeSet<_>>().len() == PARTITIONS as usize
             }),
             "the survivors lead all partitions"
         );

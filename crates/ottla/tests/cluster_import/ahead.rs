@@ -1,6 +1,7 @@
 //! Runs beside the live broker leave the last run little to do, and never change its result.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -13,7 +14,6 @@ use ottla_client::{
     config::IsolationLevel::{self, ReadCommitted, ReadUncommitted},
     consumer::{Event, StartAt},
 };
-use ottla_lean::SortedMap;
 use ottla_records::crc::crc32c;
 use ottla_storage::{Clock, Random, SeededRandom, SystemClock};
 use ottla_testing_internal::{Signal, eventually};
@@ -383,7 +383,7 @@ fn copied_bytes(output: &str, topic: &str) -> u64 {
 }
 
 /// Starts a broker, and collects what its clients see of each topic. The broker sweeps all objects that have no row at once.
-fn observe(site: &Site) -> SortedMap<String, Vec<String>> {
+fn observe(site: &Site) -> BTreeMap<String, Vec<String>> {
     let [web] = site.start_with(&["--set", "cluster.deletion.delay.ms=1000"]);
     assert!(eventually(
         || site.sql("SELECT count(*) FROM life WHERE ended_at IS NOT NULL AND NOT is_swept") == "0"
@@ -391,7 +391,7 @@ fn observe(site: &Site) -> SortedMap<String, Vec<String>> {
     assert!(eventually(|| site.sql("SELECT count(*) FROM dead") == "0"));
     let kafka = connect(&web.broker);
     let admin = kafka.admin();
-    let mut seen = SortedMap::new();
+    let mut seen = BTreeMap::new();
     block_on(async {
         // Each broker makes up its own offsets for Kafka's internal topics.
         for name in

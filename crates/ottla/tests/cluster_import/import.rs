@@ -1,6 +1,7 @@
 //! A cluster shows its clients what the single broker showed them.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::Write,
     os::{fd::OwnedFd, unix::net::UnixStream},
@@ -18,7 +19,6 @@ use ottla_client::{
     config::IsolationLevel::{self, ReadCommitted, ReadUncommitted},
     consumer::{Event, StartAt},
 };
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::crc::crc32c;
 use ottla_testing_internal::eventually;
 
@@ -308,8 +308,8 @@ async fn transact(kafka: &Kafka) {
 }
 
 /// Collects everything that clients can see, with a label for each item.
-async fn observe(kafka: &Kafka) -> SortedMap<String, String> {
-    let (admin, mut seen) = (kafka.admin(), SortedMap::new());
+async fn observe(kafka: &Kafka) -> BTreeMap<String, String> {
+    let (admin, mut seen) = (kafka.admin(), BTreeMap::new());
     let mut note = |what: &str, value: &dyn std::fmt::Debug| seen.insert(what.into(), format!("{value:?}"));
     note("cluster id", &admin.describe_cluster().await.unwrap().cluster_id);
     note("offsets", &admin.list_group_offsets(["billing"]).await.unwrap());
@@ -361,13 +361,13 @@ async fn read(
             _ => {}
         }
     }
-    records.lean_sort();
+    records.sort();
     records
 }
 
 /// The CRC of each file below a directory.
-fn files(dir: &Path) -> SortedMap<PathBuf, u32> {
-    let mut found = SortedMap::new();
+fn files(dir: &Path) -> BTreeMap<PathBuf, u32> {
+    let mut found = BTreeMap::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
             found.extend(files(&path));

@@ -1,9 +1,12 @@
 //! Chooses the damage. A stratum is one harm to one structure of one kind of file, after one way of ending the broker.
 //! Each round draws one case from each stratum, so a field of one byte gets as many cases as all records together.
 
-use std::{fmt, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    ops::Range,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_storage::{BLOCK, Random, SeededRandom};
 
 use super::{
@@ -71,9 +74,9 @@ pub fn draw(history: &History, count: usize) -> Vec<Case> {
         strata[..index].iter().filter(|(it, _)| it.harm == harm && it.kind == kind).count()
     };
     let mut order = Vec::from_iter((0..strata.len()).map(|index| (same_before(index), index)));
-    order.lean_sort();
+    order.sort();
 
-    let (mut cases, mut seen) = (Vec::new(), SortedSet::new());
+    let (mut cases, mut seen) = (Vec::new(), BTreeSet::new());
     for (stratum, locations) in order.iter().map(|(_, index)| &strata[*index]).cycle() {
         if cases.len() == count {
             break;
@@ -147,8 +150,8 @@ impl fmt::Display for Case {
     }
 }
 
-fn strata(history: &History) -> SortedMap<Stratum, Vec<Location>> {
-    let mut strata = SortedMap::<Stratum, Vec<Location>>::new();
+fn strata(history: &History) -> BTreeMap<Stratum, Vec<Location>> {
+    let mut strata = BTreeMap::<Stratum, Vec<Location>>::new();
     for ending in Ending::ALL {
         let mut add = |kind, structure: &str, harms: &[Harm], location: Location| {
             for &harm in harms {

@@ -1,8 +1,8 @@
 //! Builds the data directory: three runs of a broker use every feature. Snapshots along the way supply older versions of files.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use ottla_lean::{SortedMap, task::block_thread_on};
+use ottla_budget::block_thread_on;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -89,7 +89,7 @@ impl History {
     /// Also returns what the broker served at the moment of the kill. With `seals`, only the first run sorts all its records.
     pub fn build(seals: bool) -> (Self, Served) {
         let (dir, mut snapshots, mut served) = (scratch_dir(), Vec::new(), None);
-        let (dir, began, mut counts) = (dir.path(), SystemClock::new().wall(), SortedMap::new());
+        let (dir, began, mut counts) = (dir.path(), SystemClock::new().wall(), BTreeMap::new());
         for (number, script) in SCRIPTS.into_iter().enumerate() {
             let (is_last, mut options) = (number == SCRIPTS.len() - 1, broker::options());
             if !is_last {
@@ -168,14 +168,14 @@ struct Run<'a> {
     client: TestClient,
     began: TimestampMs,
     /// The number of batches that each topic has got in all runs.
-    counts: &'a mut SortedMap<&'static str, i64>,
+    counts: &'a mut BTreeMap<&'static str, i64>,
 }
 
 #[derive(Default)]
 struct Producer {
     transactional_id: Option<&'static str>,
     instance: Option<ProducerInstance>,
-    sequences: SortedMap<(&'static str, i32), i32>,
+    sequences: BTreeMap<(&'static str, i32), i32>,
 }
 
 impl Run<'_> {

@@ -25,12 +25,12 @@ mod snapshot;
 mod trial;
 
 use std::{
+    collections::BTreeMap,
     env,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
 };
 
-use ottla_lean::SortedMap;
 use ottla_sweep::amount;
 
 use self::{
@@ -81,7 +81,7 @@ fn try_cases(kept_name: &str, seals: bool) {
             .starts_with(&log.batches))
     );
 
-    let mut kinds = SortedMap::<&str, Tally>::new();
+    let mut kinds = BTreeMap::<&str, Tally>::new();
     let (sample, full) = if seals { (5, 50) } else { (12, 120) };
     for case in &cases::draw(&history, amount("OTTLA_DAMAGE_CASES", sample, full)) {
         let tally = kinds.entry(case.stratum.kind).or_default();

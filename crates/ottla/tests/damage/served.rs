@@ -1,9 +1,8 @@
 //! Reads everything that a storage serves, through the traits that the broker uses.
 
-use std::{fmt::Debug, sync::Arc};
+use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerId, TimestampMs};
 use ottla_storage::gaps::SKIPPED_OFFSETS;
 use ottla_storage::{
@@ -19,12 +18,12 @@ const ALL: usize = 1 << 16;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Served {
     /// By topic and partition, such as `events-0`.
-    pub logs: SortedMap<String, ServedLog>,
+    pub logs: BTreeMap<String, ServedLog>,
     pub rows: Rows,
 }
 
 /// The state as text, by its kind and its name.
-pub type Rows = SortedMap<(&'static str, String), String>;
+pub type Rows = BTreeMap<(&'static str, String), String>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServedLog {
@@ -38,7 +37,7 @@ pub struct ServedLog {
     pub aborted: Option<Vec<(Offset, ProducerId)>>,
     pub open: Vec<OpenTransaction>,
     pub producers: Vec<ProducerEntry>,
-    pub epochs: SortedMap<LeaderEpoch, Option<EpochEnd>>,
+    pub epochs: BTreeMap<LeaderEpoch, Option<EpochEnd>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -52,7 +51,7 @@ impl Served {
         storage: &dyn Storage,
         open: &dyn Fn(LogId) -> Arc<dyn Log>,
     ) -> Result<Self, StateStoreError> {
-        let (mut topics, mut logs) = (storage.topics().load().await?, SortedMap::new());
+        let (mut topics, mut logs) = (storage.topics().load().await?, BTreeMap::new());
         topics.retain(|topic| topic.state == TopicState::Live);
         for topic in &topics {
             for (index, id) in topic.logs.iter().enumerate() {

@@ -1,20 +1,19 @@
 //! The files of a data directory at one moment, in memory.
 
-use std::{fs, io, path::Path};
+use std::{collections::BTreeMap, fs, io, path::Path};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_storage::BLOCK;
 use ottla_storage_files::file_names::RESERVE_FILE;
 
 /// The contents by relative path. The path of a directory ends with a slash.
 #[derive(Clone, Default, PartialEq)]
-pub struct Snapshot(pub SortedMap<String, Bytes>);
+pub struct Snapshot(pub BTreeMap<String, Bytes>);
 
 impl Snapshot {
     /// Fails if a broker removes a file meanwhile.
     pub fn read(root: &Path) -> io::Result<Self> {
-        let (mut files, mut dirs) = (SortedMap::new(), vec![String::new()]);
+        let (mut files, mut dirs) = (BTreeMap::new(), vec![String::new()]);
         while let Some(dir) = dirs.pop() {
             for entry in fs::read_dir(root.join(&dir))? {
                 let entry = entry?;

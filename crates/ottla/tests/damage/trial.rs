@@ -1,9 +1,9 @@
 //! Runs one case as an operator would meet it: a start, a check, a backup, a repair, and another start.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use ottla_budget::block_thread_on;
 use ottla_engine::rules::{Client, Operation, ResourceKind};
-use ottla_lean::{SortedMap, task::block_thread_on};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Damage, LogSettings, Storage};
 use ottla_storage_local::LocalStorage;
@@ -199,7 +199,7 @@ impl Trial<'_> {
 
 /// The decisions of a whole broker that could delete records or open access.
 struct Rules {
-    logs: SortedMap<String, LogSettings>,
+    logs: BTreeMap<String, LogSettings>,
     /// The users and the topics that they may read.
     allowed: Vec<(&'static str, &'static str)>,
 }

@@ -1,6 +1,6 @@
 //! The rules. This is a pure function of a history, and knows neither the protocol nor the broker.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     events::{Batch, COMPACTED, Event, Isolation, Partition, Poll, RecordId, TxnId, VIEW},
@@ -29,7 +29,7 @@ pub enum Rule {
 }
 
 /// The violations of each rule that was violated.
-pub type Anomalies = SortedMap<Rule, Vec<String>>;
+pub type Anomalies = BTreeMap<Rule, Vec<String>>;
 
 /// Checks a history that ends with a final read.
 pub fn check(events: &[Event]) -> Anomalies {
@@ -56,22 +56,22 @@ fn check_logs<'a>(events: impl Iterator<Item = (usize, &'a Event)>) -> Anomalies
 
 #[derive(Default)]
 struct Checker<'a> {
-    sent: SortedMap<RecordId, &'a Batch>,
+    sent: BTreeMap<RecordId, &'a Batch>,
     /// The first event that sends each record.
-    sent_at: SortedMap<RecordId, usize>,
+    sent_at: BTreeMap<RecordId, usize>,
     /// For each key, the last committed tombstone that a consumer has passed without getting it.
-    expired: SortedMap<(Isolation, [u8; 1]), i64>,
-    txns: SortedMap<TxnId, Txn>,
+    expired: BTreeMap<(Isolation, [u8; 1]), i64>,
+    txns: BTreeMap<TxnId, Txn>,
     /// The highest offset of a DeleteRecords request.
-    deleted: SortedMap<Partition, i64>,
+    deleted: BTreeMap<Partition, i64>,
     logs: Logs<'a>,
     /// Records that were read as committed before anybody asked to commit them.
-    early_reads: SortedSet<(TxnId, Location)>,
+    early_reads: BTreeSet<(TxnId, Location)>,
     /// The number of the event at which the last backup began, and the records that had places then.
-    backup: (usize, SortedSet<RecordId>),
+    backup: (usize, BTreeSet<RecordId>),
     /// The records that a restore may have lost, with their locations before it.
-    after_backup: SortedMap<RecordId, Location>,
-    final_read: Option<SortedSet<(Isolation, RecordId)>>,
+    after_backup: BTreeMap<RecordId, Location>,
+    final_read: Option<BTreeSet<(Isolation, RecordId)>>,
     anomalies: Anomalies,
 }
 
@@ -80,8 +80,8 @@ type Location = (Partition, i64);
 /// The contents of the logs, as acknowledgements and polls have shown them.
 #[derive(Default)]
 struct Logs<'a> {
-    records: SortedMap<Location, RecordId>,
-    locations: SortedMap<RecordId, Location>,
+    records: BTreeMap<Location, RecordId>,
+    locations: BTreeMap<RecordId, Location>,
     /// The polls, each with the number of its event.
     polls: Vec<(usize, &'a Poll)>,
 }
@@ -130,7 +130,7 @@ impl<'a> Checker<'a> {
             }
             Event::BackingUp => self.backup = (at, self.logs.locations.keys().copied().collect()),
             Event::Restored => self.restore(),
-            Event::FinalRead => self.final_read = Some(SortedSet::new()),
+            Event::FinalRead => self.final_read = Some(BTreeSet::new()),
             Event::Crashed { may_lose: false }
             | Event::Gap
             | Event::Refused
@@ -245,7 +245,7 @@ impl<'a> Checker<'a> {
     fn check_skips(&mut self) {
         for (at, poll) in std::mem::take(&mut self.logs.polls) {
             let Poll { partition, isolation, passed, records } = poll;
-            let got: SortedSet<_> = records.iter().map(|(offset, _)| *offset).collect();
+            let got: BTreeSet<_> = records.iter().map(|(offset, _)| *offset).collect();
             let mut known = self.logs.records.range((*partition, passed.start)..(*partition, passed.end));
             let skipped = known.find(|(location, record)| {
                 !got.contains(&location.1) && self.is_due(**record, *isolation, Some(at))

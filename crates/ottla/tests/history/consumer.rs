@@ -1,6 +1,7 @@
 //! Reads records and committed offsets as a Kafka consumer does, and records what an application would get.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_protocol::{ErrorCode, Records, messages::fetch::PartitionData};
 use ottla_records::{BatchError, Batches, ControlRecord, RecordBatch};
 
@@ -61,7 +62,7 @@ impl Consumer {
     fn deliver(&mut self, data: &PartitionData) -> Vec<(i64, RecordId)> {
         let from = self.position;
         let mut ahead = data.aborted_transactions.clone().unwrap_or_default();
-        let mut aborting = SortedSet::new();
+        let mut aborting = BTreeSet::new();
         let mut delivered = Vec::new();
         for batch in batches(&data.records) {
             batch.check_crc().unwrap();

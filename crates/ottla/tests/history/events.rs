@@ -3,9 +3,8 @@
 //! A client records a request before it sends it, and an answer after it has arrived. So every prefix of a
 //! history is a history too, in which some requests have an unknown outcome.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
-use ottla_lean::SortedMap;
 use ottla_testing_internal::SimDisk;
 use parking_lot::Mutex;
 
@@ -169,7 +168,7 @@ impl History {
     /// The last state of each producer.
     pub fn producers(&self) -> Vec<Producer> {
         let events = self.events.lock();
-        let mut last = SortedMap::new();
+        let mut last = BTreeMap::new();
         let (mut lossy_crash, mut restore) = (0, 0);
         for (at, event) in events.iter().enumerate() {
             match event {

@@ -1,8 +1,6 @@
 //! The rules for the ordered topic and its view. Like the others, they are a pure function of a history.
 
-use std::ops::Range;
-
-use ottla_lean::SortedMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use super::{
     check::{Anomalies, Rule},
@@ -33,16 +31,16 @@ pub fn as_one_log(events: &[Event]) -> Vec<(usize, Event)> {
 #[derive(Default)]
 struct Facts {
     /// For each record, its partition and the first event that sends it.
-    sent: SortedMap<RecordId, (Partition, usize)>,
+    sent: BTreeMap<RecordId, (Partition, usize)>,
     /// For each record, the first event that acknowledges it, and its offset.
-    written: SortedMap<RecordId, (usize, i64)>,
+    written: BTreeMap<RecordId, (usize, i64)>,
     /// The highest offset of a DeleteRecords request.
-    deleted: SortedMap<Partition, i64>,
+    deleted: BTreeMap<Partition, i64>,
     /// The ends of the view since records were last lost, each with the moment of its request.
     ends: Vec<(usize, i64)>,
     /// The offsets of the final read.
-    in_partitions: SortedMap<(Isolation, RecordId), i64>,
-    in_view: SortedMap<(Isolation, RecordId), i64>,
+    in_partitions: BTreeMap<(Isolation, RecordId), i64>,
+    in_view: BTreeMap<(Isolation, RecordId), i64>,
 }
 
 /// Compares the final read of the view with that of the partitions, and with the moments of requests and answers.
@@ -53,7 +51,7 @@ pub fn check(events: &[Event]) -> Anomalies {
     let all = facts.in_view.iter().filter(|((isolation, record), _)| {
         *isolation == Isolation::Uncommitted && facts.sent.contains_key(record)
     });
-    let view = SortedMap::from_iter(all.map(|((_, record), location)| (*location, *record)));
+    let view = BTreeMap::from_iter(all.map(|((_, record), location)| (*location, *record)));
     facts.check_order(&view, &mut report);
     facts.check_ends(&view, &mut report);
     anomalies
@@ -124,8 +122,8 @@ impl Facts {
     }
 
     /// The view keeps the order of each partition, and a record follows all that were acknowledged before it was sent.
-    fn check_order(&self, view: &SortedMap<i64, RecordId>, report: &mut impl FnMut(Rule, String)) {
-        let (mut last_offsets, mut last_sent) = (SortedMap::new(), None);
+    fn check_order(&self, view: &BTreeMap<i64, RecordId>, report: &mut impl FnMut(Rule, String)) {
+        let (mut last_offsets, mut last_sent) = (BTreeMap::new(), None);
         for (location, record) in view {
             let (partition, sent_at) = self.sent[record];
             if let Some(offset) = self.in_partitions.get(&(Isolation::Uncommitted, *record))
@@ -150,7 +148,7 @@ impl Facts {
     }
 
     /// An acknowledged record is already in the view.
-    fn check_ends(&self, view: &SortedMap<i64, RecordId>, report: &mut impl FnMut(Rule, String)) {
+    fn check_ends(&self, view: &BTreeMap<i64, RecordId>, report: &mut impl FnMut(Rule, String)) {
         for (asked_at, end) in &self.ends {
             let is_due =
                 |record| self.written.get(record).is_some_and(|(written_at, _)| written_at < asked_at);

@@ -1,6 +1,7 @@
 //! The requests of the workload, in both transaction protocols. Nothing is recorded here.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_protocol::{
     Str,
     messages::{
@@ -55,12 +56,12 @@ pub struct Identity {
     name: Str,
     id: i64,
     epoch: i16,
-    sequences: SortedMap<Partition, i32>,
+    sequences: BTreeMap<Partition, i32>,
 }
 
 impl Identity {
     pub fn new(producer: u32, protocol: Protocol) -> Self {
-        Self { protocol, name: name(producer), id: -1, epoch: -1, sequences: SortedMap::new() }
+        Self { protocol, name: name(producer), id: -1, epoch: -1, sequences: BTreeMap::new() }
     }
 
     fn transactional_id(&self) -> Option<Str> {
@@ -72,7 +73,7 @@ impl Identity {
     }
 
     fn in_epoch(&self, id: i64, epoch: i16) -> Self {
-        Self { id, epoch, sequences: SortedMap::new(), ..self.clone() }
+        Self { id, epoch, sequences: BTreeMap::new(), ..self.clone() }
     }
 }
 

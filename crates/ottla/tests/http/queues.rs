@@ -2,7 +2,6 @@
 
 use std::{fs, path::Path};
 
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Uuid,
     messages::{
@@ -266,7 +265,7 @@ fn a_finding_frees_the_letters_and_each_is_sent_again_once() {
     let send = || web.call("POST", RESEND, &json!({}));
     let mut answers =
         std::thread::scope(|scope| [scope.spawn(send), scope.spawn(send)].map(|it| it.join().unwrap()));
-    answers.lean_sort_by_key(|it| it.0);
+    answers.sort_by_key(|it| it.0);
     let counts = answers.map(|(status, it)| json!([status, it["sent"], it["skipped"], it["more"]]));
     assert_eq!(counts, [json!([200, 0, 0, false]), json!([409, 3, 1, false])]);
     assert_eq!(records(&web, "t")[5..], ["b B", "c C", "copy"]);

@@ -13,7 +13,6 @@ mod writer;
 use std::{sync::mpsc, thread, time::Duration};
 
 use client::Client;
-use ottla_lean::LeanSort;
 use ottla_protocol::ErrorCode;
 use ottla_storage::{Random, SeededRandom};
 use ottla_sweep::amount;
@@ -109,7 +108,7 @@ fn a_broker_shuts_down_cleanly_under_load() {
         let batches = client.read_all(partition).unwrap();
         epochs.extend(batches.iter().map(|batch| batch.header().leader_epoch.0));
     }
-    epochs.lean_sort();
+    epochs.sort();
     epochs.dedup();
     assert_eq!(epochs.len(), 3, "the leader epoch rises with each start");
 }

@@ -1,9 +1,8 @@
 //! Topics that are created and deleted repeatedly while other topics are written to.
 
-use std::{io, net::SocketAddr};
+use std::{collections::BTreeMap, io, net::SocketAddr};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
 
@@ -14,7 +13,7 @@ const NAMES: [&str; 2] = ["passing-a", "passing-b"];
 /// Whether each topic exists. `None` while a request about it is pending.
 #[derive(Default)]
 pub struct Turnover {
-    known: SortedMap<&'static str, Option<bool>>,
+    known: BTreeMap<&'static str, Option<bool>>,
     round: u64,
 }
 

@@ -1,14 +1,13 @@
 //! Writers that remember, over all restarts, which batches they sent and which were acknowledged.
 
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     io,
     net::SocketAddr,
     sync::mpsc::Sender,
 };
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
 use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, RecordBatch, Sequence, TimestampMs};
 use ottla_storage::{Random, SeededRandom};
@@ -164,7 +163,7 @@ pub fn verify(client: &mut Client, writers: &mut [Writer]) {
     for partition in PARTITIONS {
         let batches = client.read_all(partition).unwrap();
         let (mut next, mut last_epoch) = (0, 0);
-        let mut last_of_writer: SortedMap<usize, usize> = SortedMap::new();
+        let mut last_of_writer: BTreeMap<usize, usize> = BTreeMap::new();
         for batch in &batches {
             let offset = batch.header().base_offset.0;
             assert_eq!(offset, next, "{partition:?}: offsets are dense");

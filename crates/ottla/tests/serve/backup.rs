@@ -3,7 +3,6 @@
 use std::{fs, thread};
 
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
-use ottla_lean::LeanSort;
 use ottla_sweep::sample_or_full;
 use ottla_testing_internal::eventually;
 use rustix::process::Signal;
@@ -172,6 +171,6 @@ fn a_backup_of_compacted_topics_needs_no_more_open_files_than_the_broker() {
     assert!(copied.status.success(), "{copied:?}");
     assert_eq!(files("copy", "cleaned"), files("ottla-data", "cleaned"));
     let mut values = read(&Ottla::start(dir.path(), &["--data", "copy"]), "state", 2 * PARTITIONS as usize);
-    values.lean_sort();
+    values.sort();
     assert_eq!(values, [["first"; PARTITIONS as usize], ["second"; PARTITIONS as usize]].concat());
 }

@@ -15,7 +15,6 @@
 
 use std::{net::SocketAddr, path::Path};
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
 use ottla_testing_internal::{Signal, TestClient};
 use tempfile::TempDir;
@@ -117,7 +116,7 @@ pub fn check_deliveries(broker: SocketAddr, mqtt: SocketAddr) {
     }
     for &(command, expected) in RELEASED {
         let mut lines = ask(broker, command);
-        lines.lean_sort();
+        lines.sort();
         assert_eq!(lines, expected, "{command}");
     }
     check_mqtt(mqtt);

@@ -12,7 +12,6 @@
 
 use std::{fs, net::SocketAddr, path::Path};
 
-use ottla_lean::LeanSort;
 use serde_json::Value;
 
 use super::{
@@ -53,7 +52,7 @@ pub fn check_pages(broker: SocketAddr) {
         r"consume tasks --share paged --batch 100 -n 1500 --idle 60s -f %o\n -b {broker} --timeout 60s"
     ));
     let mut offsets = Vec::from_iter(lines.iter().map(|line| line.parse::<i64>().unwrap()));
-    offsets.lean_sort();
+    offsets.sort();
     assert_eq!(offsets, Vec::from_iter((1..3000).step_by(2)));
 }
 

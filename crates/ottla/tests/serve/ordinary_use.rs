@@ -9,7 +9,6 @@ use std::{
 };
 
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, config::Compression, consumer::StartAt};
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::{
     fetch::{FetchPartition, FetchRequest, FetchTopic},
     metadata::MetadataRequest,
@@ -145,7 +144,7 @@ impl Case {
             assert!(value == self.value(number), "record {number} is damaged");
             numbers.push(number);
         }
-        numbers.lean_sort();
+        numbers.sort();
         assert_eq!(numbers, expected);
     }
 

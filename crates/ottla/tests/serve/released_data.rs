@@ -14,10 +14,9 @@
 //! It also contains four groups with committed offsets for `orders`: one with the classic protocol and one
 //! with KIP-848 that are empty, and one of each that still has a static member.
 
-use std::{path::Path, process::Command};
+use std::{collections::BTreeMap, path::Path, process::Command};
 
 use ottla_client::{Kafka, block_on, consumer::StartAt};
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -66,12 +65,12 @@ fn read(broker: &Ottla, topic: &str, ends: &[i64]) -> Vec<Found> {
                 });
             }
         }
-        found.lean_sort_by_key(|record| record.number);
+        found.sort_by_key(|record| record.number);
         found
     })
 }
 
-fn committed(client: &mut TestClient, group: &str) -> SortedMap<i32, i64> {
+fn committed(client: &mut TestClient, group: &str) -> BTreeMap<i32, i64> {
     let topic = OffsetFetchRequestTopics {
         name: "orders".into(),
         partition_indexes: vec![0, 1],
@@ -111,7 +110,7 @@ fn check_whole(broker: &Ottla) {
         .filter(|topic| !topic.is_internal)
         .map(|topic| (topic.name.unwrap().to_string(), topic.partitions.len()))
         .collect();
-    topics.lean_sort();
+    topics.sort();
     let expected = [("compacted", 1), ("orders", 2), ("trimmed", 1)];
     assert_eq!(topics, expected.map(|(name, partitions)| (name.to_owned(), partitions)));
     assert_eq!(setting(&mut client, "compacted", "cleanup.policy"), "compact");
@@ -147,7 +146,7 @@ fn check_whole(broker: &Ottla) {
     for (group, offset) in
         [("classic-left", 120), ("consumer-left", 130), ("classic-static", 140), ("consumer-static", 150)]
     {
-        let expected = SortedMap::from([(0, -1), (1, offset)]);
+        let expected = BTreeMap::from([(0, -1), (1, offset)]);
         assert_eq!(committed(&mut client, group), expected, "{group}");
     }
 }

@@ -11,12 +11,11 @@ use std::{
 };
 
 use ottla_engine::BrokerHandle;
-use ottla_lean::task::spawn_local;
 use ottla_protocol::messages::api_versions::ApiVersionsRequest;
 use ottla_server::Server;
 use ottla_testing_internal::{Authority, PATIENCE, Process, Signal, eventually};
 use tempfile::TempDir;
-use tokio::task::LocalSet;
+use tokio::task::{LocalSet, spawn_local};
 
 use super::process::{Ottla, command, dir};
 use crate::http::web::Web;

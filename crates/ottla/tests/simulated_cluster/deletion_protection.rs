@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ottla_engine::settings::{DELETION_PROTECTION, SettingChanges};
-use ottla_lean::task::spawn_on;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -46,7 +45,7 @@ fn a_lagging_broker_refuses_each_kind_of_deletion() {
             site.runtime.block_on(slow.kafka.broker().controller().catch_up()).unwrap();
             let lag = slow.lag();
             protect(true);
-            spawn_on(&site.runtime, async move {
+            site.runtime.spawn(async move {
                 sleep(Duration::from_secs(1)).await;
                 lag.shutdown_background();
             });

@@ -2,7 +2,6 @@
 
 use std::{thread, time::Duration};
 
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
@@ -46,7 +45,7 @@ pub(super) fn start(site: &Site, setting: &str) -> [Member; 2] {
     };
     members[0].kafka.client().call(7, &CreateTopicsRequest { topics: vec![topic], ..Default::default() });
     until(|| members.iter().all(|it| it.kafka.broker().topics().named("orders").is_some()));
-    members.lean_sort_by_key(|member| partition(member).leader_id != id(member));
+    members.sort_by_key(|member| partition(member).leader_id != id(member));
     members
 }
 

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use ottla_simulator::simulate;
 use ottla_storage::{Clock, Node, SHARDS, SystemClock};
@@ -230,7 +229,7 @@ fn a_search_does_not_wait_for_each_partition_in_turn() {
             let began = SystemClock::new();
             let mut partitions =
                 Vec::from_iter(search(&one, path).0.iter().map(|it| it["partition"].as_u64().unwrap()));
-            partitions.lean_sort();
+            partitions.sort();
             assert_eq!(partitions, Vec::from_iter(0..100));
             // In turn, the 150 or more calls would take over 3 s.
             assert!(began.monotonic() < Duration::from_secs(2), "{path}: {:?}", began.monotonic());

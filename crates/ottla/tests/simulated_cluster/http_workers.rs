@@ -1,12 +1,12 @@
 //! HTTP workers of a queue whose partitions have several leaders.
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, thread, time::Duration};
 
+use ottla_budget::block_thread_on;
 use ottla_engine::{
     queues::Queue,
     settings::{SettingChange, SettingChanges},
 };
-use ottla_lean::{SortedSet, task::block_thread_on};
 use ottla_simulator::simulate;
 use ottla_storage::SHARDS;
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ fn any_broker_serves_the_jobs_of_all_leaders() {
             workers.map(|it| it.join().unwrap())
         });
         assert_eq!(
-            SortedSet::from_iter(jobs.iter().filter_map(|it| it["partition"].as_u64())).len(),
+            BTreeSet::from_iter(jobs.iter().filter_map(|it| it["partition"].as_u64())).len(),
             PARTITIONS
         );
         for job in &jobs {

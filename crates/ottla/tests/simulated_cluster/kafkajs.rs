@@ -1,9 +1,8 @@
 //! The requests of KafkaJS, which sees one leader for all partitions, and those during an outage of the database.
 
-use std::{thread, time::Duration};
+use std::{collections::BTreeSet, thread, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
@@ -50,7 +49,7 @@ fn create_orders(members: &[Member]) {
 fn leaders(client: &mut TestClient, version: i16) -> Vec<i32> {
     let topics = Some(vec![MetadataRequestTopic { name: Some("orders".into()), ..Default::default() }]);
     let topic = client.call(version, &MetadataRequest { topics, ..Default::default() }).topics.remove(0);
-    Vec::from_iter(SortedSet::from_iter(topic.partitions.iter().map(|it| it.leader_id)))
+    Vec::from_iter(BTreeSet::from_iter(topic.partitions.iter().map(|it| it.leader_id)))
 }
 
 /// The one leader that each of the client ids sees.

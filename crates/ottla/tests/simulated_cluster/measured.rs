@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_lean::task::block_thread_on;
+use ottla_budget::block_thread_on;
 use ottla_simulator::simulate;
 use ottla_storage::SHARDS;
 use ottla_storage_cluster::Options;

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use ottla_lean::resize_zeroed;
 use thiserror::Error;
 
 use super::{Decode, DecodeLimits, Fault, Lz4Checksum};
@@ -176,7 +175,7 @@ impl Pieces<'_> {
     fn append_to(mut self, out: &mut Vec<u8>, piece: usize) -> Result<usize, DecompressError> {
         loop {
             let end = out.len();
-            resize_zeroed(out, end + piece);
+            out.resize(end + piece, 0);
             let count = self.read(&mut out[end..])?;
             out.truncate(end + count);
             if count < piece {

@@ -16,7 +16,6 @@ use lz4_flex::block::{
     CompressTable, DecompressError, compress_into_with_table, decompress_into_with_dict,
     get_maximum_output_size,
 };
-use ottla_lean::resize_zeroed;
 use twox_hash::XxHash32;
 
 use super::lz4_high::{Searcher, TABLES_SIZE};
@@ -97,7 +96,7 @@ impl Encode for Encoder {
             memory.reserve(out, 4 + size_max)?;
             let size = match &mut self.search {
                 Search::Fast(table) => {
-                    resize_zeroed(out, block_at + size_max);
+                    out.resize(block_at + size_max, 0);
                     compress_into_with_table(block, &mut out[block_at..], table)
                         .map_err(|_| EncodeFault::Failed("a block is larger than lz4_flex says it can be"))?
                 }

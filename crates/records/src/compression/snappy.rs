@@ -6,7 +6,6 @@
 //! truncated between two blocks looks complete. The CRC and the number of records in the header of the batch
 //! detect that. Some clients write a single block without any framing.
 
-use ottla_lean::resize_zeroed;
 use snap::raw;
 
 use super::snappy_large::LargeBlock;
@@ -43,7 +42,7 @@ impl Encode for Encoder {
             let block_at = length_at + 4;
             let size_max = raw::max_compress_len(block.len());
             memory.reserve(out, 4 + size_max)?;
-            resize_zeroed(out, block_at + size_max);
+            out.resize(block_at + size_max, 0);
             let size = self
                 .0
                 .compress(block, &mut out[block_at..])

@@ -9,7 +9,6 @@
 //! If there is not enough memory for the window, the frame is read with a smaller one, as far as that is
 //! possible. Most frames with a large window have little content.
 
-use ottla_lean::resize_zeroed;
 use zstd_safe::{
     CCtx, CParameter, DCtx, InBuffer, OutBuffer, ResetDirective, compress_bound, get_error_name,
     get_frame_content_size,
@@ -127,7 +126,7 @@ impl Encode for Encoder {
         let start = out.len();
         let size_max = compress_bound(part.len());
         memory.reserve(out, size_max)?;
-        resize_zeroed(out, start + size_max);
+        out.resize(start + size_max, 0);
         let size = self.context.compress2(&mut out[start..], part).map_err(failed)?;
         out.truncate(start + size);
         Ok(())

@@ -1,7 +1,5 @@
 //! The input of a conversion, which is read piece by piece: [`Input`].
 
-use ottla_lean::resize_zeroed;
-
 use super::ConvertError;
 use crate::batch::Compression;
 use crate::compression::{DecompressError, Decompressor, Lz4Checksum, Pieces};
@@ -78,7 +76,7 @@ impl Decompressed<'_> {
             if self.end == self.buffer.len() {
                 self.memory.grow(&mut self.buffer, PIECE_SIZE, size)?;
                 let capacity = self.buffer.capacity();
-                resize_zeroed(&mut self.buffer, capacity);
+                self.buffer.resize(capacity, 0);
             }
             self.read()?;
         }

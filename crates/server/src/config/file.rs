@@ -8,7 +8,6 @@
 
 use std::{borrow::Cow, path::Path};
 
-use ottla_lean::LeanSort;
 use ottla_text::units;
 use toml::{
     Spanned,
@@ -59,7 +58,7 @@ type Key<'a> = Spanned<Cow<'a, str>>;
 /// The entries of a table in the order of the file.
 fn in_order<'a, 'i>(table: &'a DeTable<'i>) -> Vec<(&'a Key<'i>, &'a Spanned<DeValue<'i>>)> {
     let mut entries: Vec<_> = table.iter().collect();
-    entries.lean_sort_by_key(|(key, _)| key.span().start);
+    entries.sort_by_key(|(key, _)| key.span().start);
     entries
 }
 

@@ -11,7 +11,6 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, KAFKA_NAMES, Setting, nearest};
-use ottla_lean::LeanSort;
 use ottla_text::properties::{self, Property};
 
 use super::{
@@ -47,7 +46,7 @@ pub fn parse(path: &Path, text: &str) -> Result<Layer, ConfigError> {
     let mut layer = file.read(counts).map_err(|error| error.with_references(&references))?;
     layer.references = references;
     if !repeated.is_empty() {
-        repeated.lean_sort();
+        repeated.sort();
         repeated.dedup();
         layer.notes.push(format!(
             "{} sets more than once, so the last value counts: {}",

@@ -11,7 +11,6 @@ use ottla_engine::settings::{
     BROKER, BrokerSettings, Setting, SettingError, nearest,
     variables::{ADMIN_PASSWORD, PREFIX},
 };
-use ottla_lean::LeanSort;
 use ottla_storage_objects::Keys;
 
 use super::{
@@ -160,7 +159,7 @@ pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -
         |name: &OsStr| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) || name == ADMIN_PASSWORD;
     let mut ours: Vec<_> = variables.into_iter().filter(|(name, _)| is_ours(name)).collect();
     // The same error for the same variables, whatever their order.
-    ours.lean_sort();
+    ours.sort();
     let mut layer = Layer::default();
     for (name, value) in ours {
         let place = Place::Variable(name.to_string_lossy().into_owned());

@@ -27,7 +27,7 @@ mod values;
 mod warnings;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     env,
     ffi::OsString,
     fmt,
@@ -40,7 +40,6 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, BrokerSettings};
-use ottla_lean::SortedMap;
 use ottla_text::{Fallback, decode, home, urls::without_secrets};
 use thiserror::Error;
 
@@ -103,7 +102,7 @@ pub struct Config {
     pub advertise: Vec<Advertised>,
     pub settings: BrokerSettings,
     /// Settings that only some listeners have, by the name of the listener in lower case.
-    overrides: SortedMap<String, Vec<Override>>,
+    overrides: BTreeMap<String, Vec<Override>>,
     pub topics: Vec<DeclaredTopic>,
     /// The listeners and routes of MQTT.
     pub mqtt: MqttConfig,
@@ -121,7 +120,7 @@ pub struct Config {
     /// The values of the file that refer to Kafka's config providers.
     references: Vec<Reference>,
     /// Where each value was given, by name. Defaults have no place.
-    places: SortedMap<&'static str, Place>,
+    places: BTreeMap<&'static str, Place>,
     memory: HostMemory,
     /// Set when the bucket is opened. The key file may be a pipe, which can be read only once.
     pub(crate) key_ids: OnceLock<Vec<String>>,
@@ -463,11 +462,11 @@ impl Layered {
 
     fn merge(self, machine: &impl Host) -> Result<Config, ConfigError> {
         let mut settings = BrokerSettings::default();
-        let mut places = SortedMap::new();
+        let mut places = BTreeMap::new();
         let mut data = PathBuf::from(DEFAULT_DATA);
         let (mut listen, mut advertise) = (Vec::new(), None);
         let (mut topics, mut notes, mut overrides) =
-            (Vec::new(), Vec::new(), SortedMap::<_, Vec<Override>>::new());
+            (Vec::new(), Vec::new(), BTreeMap::<_, Vec<Override>>::new());
         let mut routes = Vec::new();
         for layer in self.layers {
             for (name, Placed { value, place }) in layer.settings {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use ottla_engine::settings::BrokerSettings;
-use ottla_lean::SortedMap;
 use ottla_mqtt::{Route, Routes};
 
 use super::{Config, ConfigError, Host, Listener, Place, Placed, listeners};
@@ -60,7 +59,7 @@ impl MqttConfig {
     pub(super) fn resolve(
         settings: &BrokerSettings,
         declared: Vec<DeclaredRoute>,
-        places: &SortedMap<&str, Place>,
+        places: &BTreeMap<&str, Place>,
         machine: &impl Host,
     ) -> Result<Self, ConfigError> {
         let place = |name| places.get(name).cloned().unwrap_or(Place::Flag("--mqtt"));

@@ -7,7 +7,6 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, Setting, TOPIC, Value};
-use ottla_lean::LeanSort;
 use ottla_text::urls::without_secrets;
 
 use super::{Config, Place, memory::BUDGET, topics::DeclaredTopic, values};
@@ -34,7 +33,7 @@ pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
         _ => line(&format!("advertise = {}", string(&addresses.join(","))), "advertise")?,
     }
     let mut settings: Vec<&Setting> = BROKER.iter().filter(|setting| !setting.internal).collect();
-    settings.lean_sort_by_key(|setting| setting.name);
+    settings.sort_by_key(|setting| setting.name);
     for setting in settings {
         let value = config.settings.given(setting.name).cloned().or_else(|| setting.default_value());
         line(&assignment(&key(setting.name), value.as_ref()), setting.name)?;

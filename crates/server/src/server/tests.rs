@@ -9,7 +9,6 @@ use std::{
 };
 
 use ottla_client::{Kafka, Record, block_on, consumer::StartAt};
-use ottla_lean::LeanSort;
 use ottla_simulator::in_own_process;
 use ottla_storage::{Clock, SystemClock};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
@@ -106,7 +105,7 @@ fn a_server_starts_within_50_ms() {
         clock.monotonic()
     };
     let mut times = Vec::from_iter((0..5).map(start_time));
-    times.lean_sort();
+    times.sort();
     assert!(times[2] < time_limit(Duration::from_millis(50)), "{times:?}");
 }
 

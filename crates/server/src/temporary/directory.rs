@@ -78,7 +78,6 @@ fn remove_if_abandoned(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_lean::LeanSort;
 
     use super::*;
 
@@ -98,7 +97,7 @@ mod tests {
         assert!(living.dir.path().join(OWNER_FILE).exists());
         drop(living);
         let mut left = Vec::from_iter(fs::read_dir(parent.path()).unwrap().map(|it| it.unwrap().file_name()));
-        left.lean_sort();
+        left.sort();
         assert_eq!(left, ["linked", "other", "ottla-temporary-link", "ottla-temporary-of-a-user"]);
         assert!(path("linked").join(OWNER_FILE).exists());
     }

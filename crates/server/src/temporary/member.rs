@@ -4,8 +4,8 @@
 
 use std::{net::SocketAddr, sync::atomic::Ordering};
 
-use ottla_lean::task::{JoinHandle, spawn};
 use ottla_storage_sim::{SimCluster, SimHost};
+use tokio::task::JoinHandle;
 
 use super::{ports::Ports, site::Site};
 use crate::{Error, Parts, Server};
@@ -55,7 +55,7 @@ impl Member {
         let server = Server::start(config, Parts { host: host.clone(), ..Parts::default() }).await?;
         server.broker().storage().simulate_full_disk(site.is_disk_full.load(Ordering::SeqCst));
         let (failed, has_failed) = (server.failure(), site.has_failed.clone());
-        let watcher = spawn(async move {
+        let watcher = tokio::spawn(async move {
             failed.await;
             has_failed.send_replace(true);
         });
@@ -81,7 +81,7 @@ impl Member {
         let ending = async { drop(server.shutdown().await) };
         if host.is_some() {
             self.endings.retain(|ending| !ending.is_finished());
-            self.endings.push(spawn(ending));
+            self.endings.push(tokio::spawn(ending));
         } else {
             // A restart needs the directory.
             ending.await;

@@ -26,8 +26,8 @@ use std::{
     net::{SocketAddr, TcpListener},
 };
 
+use ottla_budget::block_thread_on;
 use ottla_http::Front;
-use ottla_lean::task::block_thread_on;
 use ottla_network::runtime::RuntimeThread;
 
 pub use self::faults::{FaultError, Faults};

@@ -1,9 +1,8 @@
 //! One address for the MQTT clients of a temporary cluster, as a load balancer gives it to a real one.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use ottla_engine::{Broker, metrics::MqttMetrics};
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 
 use super::site::until;
@@ -13,7 +12,7 @@ type Target = (Arc<MqttMetrics>, SocketAddr);
 
 /// The running brokers with MQTT, by their ids.
 #[derive(Clone, Default)]
-pub(super) struct MqttBrokers(Arc<Mutex<SortedMap<i32, Target>>>);
+pub(super) struct MqttBrokers(Arc<Mutex<BTreeMap<i32, Target>>>);
 
 impl MqttBrokers {
     pub(super) fn set(&self, id: i32, running: Option<(&Arc<Broker>, SocketAddr)>) {

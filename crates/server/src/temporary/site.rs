@@ -10,7 +10,6 @@ use std::{
 
 use ottla_engine::Broker;
 use ottla_faults::Rules;
-use ottla_lean::task::{spawn, spawn_on};
 use ottla_storage::SHARDS;
 use ottla_storage_sim::SimCluster;
 use tokio::{
@@ -90,7 +89,7 @@ impl Site {
         &self,
         work: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Result<T, E> {
-        spawn_on(&self.runtime, work).await.map_err(|error| Error::System(io::Error::other(error)))?
+        self.runtime.spawn(work).await.map_err(|error| Error::System(io::Error::other(error)))?
     }
 
     /// The configuration of a broker.
@@ -151,7 +150,7 @@ impl Site {
     /// Stops all brokers at the same time, and deletes the data. A second call does nothing.
     pub(super) async fn stop(self: Arc<Self>) -> Result<(), Error> {
         let mut members = self.members.lock().await;
-        let ends = Vec::from_iter(mem::take(&mut *members).into_iter().map(|it| spawn(it.stop())));
+        let ends = Vec::from_iter(mem::take(&mut *members).into_iter().map(|it| tokio::spawn(it.stop())));
         let mut result = Ok(());
         for end in ends {
             result =

@@ -3,10 +3,9 @@
 //! A rebalance waits until all members have joined, starts a generation, and waits for the leader's assignment. The
 //! session of a member does not expire while it waits.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -32,9 +31,9 @@ pub(crate) struct ClassicGroup {
     generation: i32,
     leader: Str,
     protocol: Str,
-    members: SortedMap<Str, Member>,
+    members: BTreeMap<Str, Member>,
     /// The ids that have not joined yet, and when they expire.
-    pending: SortedMap<Str, Instant>,
+    pending: BTreeMap<Str, Instant>,
     last_id: u64,
 }
 

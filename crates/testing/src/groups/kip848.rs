@@ -2,9 +2,11 @@
 //!
 //! Invariant: a member gets a partition only after its previous owner has given it up or was removed.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_protocol::{
     ErrorCode, Str, Uuid,
     messages::consumer_group_heartbeat::{
@@ -18,9 +20,9 @@ use super::{GroupMember, MEMBERS_MAX, PartitionId, millis, require};
 /// The epoch with which a static member leaves and keeps its partitions.
 const AWAY: i32 = -2;
 
-type Partitions = SortedSet<PartitionId>;
+type Partitions = BTreeSet<PartitionId>;
 /// The id and the number of partitions of each topic.
-type Topics = SortedMap<Str, (Uuid, i32)>;
+type Topics = BTreeMap<Str, (Uuid, i32)>;
 
 /// The times that the broker sets for members.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +34,7 @@ pub(crate) struct Timing {
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
     epoch: i32,
-    members: SortedMap<Str, Member>,
+    members: BTreeMap<Str, Member>,
     /// The subscriptions from which the targets of this epoch were computed.
     planned_for: Vec<(Str, Topics)>,
     last_id: u64,
@@ -187,7 +189,7 @@ impl ConsumerGroup {
             let mut free: Partitions = (0..count).map(|index| (topic, index)).collect();
             let mut subscribers: Vec<_> =
                 members.iter_mut().filter(|(_, it)| it.topics.contains(name)).collect();
-            subscribers.lean_sort_by_key(|(old, it)| (it.target.len(), std::cmp::Reverse(old.len())));
+            subscribers.sort_by_key(|(old, it)| (it.target.len(), std::cmp::Reverse(old.len())));
             let turns = (0..subscribers.len()).cycle().take(free.len());
             let mut unserved = Vec::new();
             for turn in turns {
@@ -242,7 +244,7 @@ fn from_wire(topics: &[TopicPartitions]) -> Partitions {
 }
 
 fn to_wire(partitions: &Partitions) -> Assignment {
-    let mut topics = SortedMap::<_, Vec<_>>::new();
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
     partitions.iter().for_each(|(topic, index)| topics.entry(*topic).or_default().push(*index));
     let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() };
     Assignment { topic_partitions: topics.into_iter().map(topic).collect(), ..Default::default() }

@@ -5,9 +5,8 @@
 mod classic;
 mod kip848;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_protocol::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 
@@ -25,7 +24,7 @@ pub(crate) struct Group {
     pub(crate) coordinator: Option<i32>,
     pub(crate) classic: ClassicGroup,
     pub(crate) consumer: ConsumerGroup,
-    pub(crate) offsets: SortedMap<PartitionId, Committed>,
+    pub(crate) offsets: BTreeMap<PartitionId, Committed>,
 }
 
 #[derive(Clone, Debug)]

@@ -4,7 +4,6 @@
 
 use std::collections::HashMap;
 
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::create_topics::{
@@ -108,7 +107,7 @@ fn assignments(state: &ClusterState, asked: &CreatableTopic) -> Result<Vec<Vec<i
         return Err(Refusal::new(ErrorCode::INVALID_REQUEST, why));
     }
     let mut sorted: Vec<_> = asked.assignments.iter().collect();
-    sorted.lean_sort_by_key(|assignment| assignment.partition_index);
+    sorted.sort_by_key(|assignment| assignment.partition_index);
     let dense = sorted.iter().zip(0..).all(|(assignment, index)| assignment.partition_index == index);
     if !dense || !sorted.iter().all(|assignment| state.can_be_replicas(&assignment.broker_ids)) {
         let why = "an assignment must name each partition once, starting at 0, and only existing brokers";

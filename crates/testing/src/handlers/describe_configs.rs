@@ -4,7 +4,6 @@
 
 use std::collections::HashSet;
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult, DescribeConfigsSynonym,
@@ -92,7 +91,7 @@ fn look(state: &ClusterState, call: &Call, resource: Resource<'_>) -> Vec<Descri
                 described(setting.name, setting.kind, &given.into_iter().flatten().collect::<Vec<_>>())
             };
             let mut all: Vec<_> = settings.map(describe).chain(fixed(state)).collect();
-            all.lean_sort_by(|one, other| one.name.cmp(&other.name));
+            all.sort_by(|one, other| one.name.cmp(&other.name));
             all
         }
         Resource::AllBrokers => {

@@ -4,10 +4,9 @@
 //! Features by version: sessions since 7 (KIP-227), leader epochs since 9 (KIP-320), diverging epochs since
 //! 12 (KIP-595), topic ids since 13 (KIP-516), and the leader in errors since 16 (KIP-951).
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     ErrorCode, Records, RequestFrame, Uuid,
     messages::fetch::{
@@ -253,7 +252,7 @@ fn respond(state: &mut ClusterState, call: &Call, fetching: &Fetching, got: Vec<
         None => (0, vec![true; said.len()]),
     };
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    let mut leaders = SortedSet::new();
+    let mut leaders = BTreeSet::new();
     let mut last: Option<&TopicKey> = None;
     let answered = fetching.partitions.iter().zip(got).zip(new).filter(|(_, new)| *new);
     for ((wanted, got), _) in answered {

@@ -1,7 +1,8 @@
 //! OffsetFetch (9), versions 1 to 9. Since version 8, a request can name several groups (KIP-709). Older requests are
 //! converted to that form. A fault applies to the whole group, unless its filter names a topic or partition.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_protocol::{
     ErrorCode,
     messages::offset_fetch::{
@@ -27,7 +28,7 @@ pub(super) fn handle(
 ) -> Done<OffsetFetchResponse> {
     if call.version >= 8 {
         // Repeating a name must not multiply the response.
-        let mut seen = SortedSet::new();
+        let mut seen = BTreeSet::new();
         let groups = request.groups.into_iter().filter(|it| seen.insert(it.group_id.clone()));
         let groups = groups.map(|group| fetch(state, call, group, request.require_stable)).collect();
         return Done::Answer(OffsetFetchResponse { groups, ..Default::default() });
@@ -92,7 +93,7 @@ fn fetch(
     });
     let topics =
         request.topics.unwrap_or_else(|| all.filter(|it| !it.partition_indexes.is_empty()).collect());
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     let topics =
         topics.into_iter().map(|OffsetFetchRequestTopics { name, mut partition_indexes, .. }| {
             partition_indexes.retain(|index| seen.insert((name.clone(), *index)));

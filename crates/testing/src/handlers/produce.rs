@@ -4,9 +4,8 @@
 //! Features by version: zstd since 7 (KIP-110), the leader in errors since 10 (KIP-951), and topic ids since
 //! 13.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     ErrorCode, Records, RequestFrame, Uuid,
     messages::produce::{
@@ -114,7 +113,7 @@ fn asked(request: &ProduceRequest, state: &ClusterState) -> Vec<Asked> {
 }
 
 fn handle(state: &mut ClusterState, call: &Call, request: ProduceRequest) -> Done<ProduceResponse> {
-    let mut leaders = SortedSet::new();
+    let mut leaders = BTreeSet::new();
     let mut failed = false;
     let transaction = request.transactional_id.as_deref().unwrap_or("");
     let mut responses = Vec::with_capacity(request.topic_data.len());

@@ -8,10 +8,11 @@ pub(crate) fn shared_bytes(text: &str) -> usize {
     COUNTS_BYTES + text.len().next_multiple_of(8)
 }
 
-/// A `SortedMap` with this many entries, without the data they point to.
+/// A `BTreeMap` with this many entries, without the data they point to.
 pub(crate) fn sorted_bytes<K, V>(len: usize) -> usize {
-    // It begins with space for four entries, and its chunks are on average two thirds full.
-    len.next_multiple_of(4) * 3 / 2 * size_of::<(K, V)>()
+    // A node has space for eleven entries, and nodes are on average two thirds full.
+    let slots = if len <= 11 { len.next_multiple_of(11) } else { len * 3 / 2 };
+    slots * size_of::<(K, V)>()
 }
 
 /// A `HashMap` or `HashSet` with this many entries, without the data they point to.

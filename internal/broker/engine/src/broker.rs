@@ -7,7 +7,6 @@ use std::{
 };
 
 use ottla_budget::{Budget, Headroom, RecordWorkers};
-use ottla_lean::boxed;
 use ottla_records::{LogId, TopicId};
 use ottla_registry::Registry;
 use ottla_storage::{
@@ -94,7 +93,6 @@ impl Broker {
     }
 
     /// The same for a single broker. After a `restore`, its logs first skip the offsets that the lost records may have had.
-    #[boxed]
     pub async fn start_after(
         storage: Arc<dyn Storage>,
         settings: BrokerSettings,
@@ -328,7 +326,6 @@ impl Broker {
     }
 
     /// Waits until each thread with a handle has answered. Returns `false` if one has ended.
-    #[boxed]
     pub async fn ping_threads(&self) -> bool {
         let threads = self.threads.lock().clone();
         for thread in threads {
@@ -358,7 +355,6 @@ impl Broker {
     }
 
     /// Keeps the broker in step with its cluster. It must run as long as the broker serves clients, and never returns.
-    #[boxed]
     pub async fn follow_cluster(self: Arc<Self>) {
         tokio::join!(
             self.controller.keep_following(),

@@ -2,7 +2,6 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use ottla_lean::boxed;
 use ottla_storage::Log;
 use tokio::{
     sync::{Mutex, mpsc},
@@ -44,7 +43,6 @@ impl BrokerHandle {
     }
 
     /// Runs the background work of queues and delivery. One thread must run it as long as the broker serves clients. It never returns.
-    #[boxed(?Send)]
     pub async fn keep_queues(self: Rc<Self>) {
         let queues = self.broker.queues();
         let delivery = self.broker.delivery().run(self.appender(), &self.watcher);
@@ -66,7 +64,6 @@ impl BrokerHandle {
 
     /// Lets the thread's other tasks run between two parts of long work. One caller resumes after each poll of the sockets, so a short
     /// request waits for one such part at most. The callers queue for a lock, so they must be polled until this returns.
-    #[boxed(?Send)]
     pub async fn take_turn(&self) {
         let _turn = self.turn.lock().await;
         yield_now().await;

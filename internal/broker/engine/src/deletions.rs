@@ -7,7 +7,6 @@ use std::{fmt, net::SocketAddr, ops::Range, sync::Arc};
 
 use jiff::Timestamp;
 use ottla_health::retention::{PAUSED, keeps_less};
-use ottla_lean::task::spawn;
 use ottla_records::Offset;
 use ottla_storage::{AppendError, BoxFuture, Log, log_deletion};
 
@@ -73,7 +72,7 @@ pub(crate) fn delete_records(
         env.ownership.peers().delete_records_at_leader(log.id(), before)
     };
     let (env, name, is_routine) = (env.clone(), log.name(), is_repartition(&topic.name));
-    let task = spawn(async move {
+    let task = tokio::spawn(async move {
         let result = deletion.await;
         let is_due = || !is_routine || env.notices.due("purged a repartition topic").is_some();
         match result {

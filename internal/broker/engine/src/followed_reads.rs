@@ -7,11 +7,10 @@
 //!
 //! A leader of release 0.6 refuses both calls.
 
-use std::{convert::Infallible, mem, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, mem, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut};
 use futures_util::future::join_all;
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{ClusterView, PeerService, Shard};
 use tokio::time::{sleep, timeout};
@@ -126,12 +125,12 @@ struct Calls<'a> {
     env: &'a Env,
     view: Arc<ClusterView>,
     name: &'static [u8],
-    bodies: SortedMap<i32, Vec<u8>>,
+    bodies: BTreeMap<i32, Vec<u8>>,
 }
 
 impl<'a> Calls<'a> {
     fn new(env: &'a Env, name: &'static [u8]) -> Self {
-        Self { env, view: env.ownership.view(), name, bodies: SortedMap::new() }
+        Self { env, view: env.ownership.view(), name, bodies: BTreeMap::new() }
     }
 
     /// `None` if no other broker leads the log.

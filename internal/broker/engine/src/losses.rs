@@ -1,7 +1,7 @@
 //! Records the losses of groups in the notebook, and shows them as conditions. It counts the losses that come with a change of the
 //! broker's state: expired offsets and deleted topics. [`unread`](crate::unread) counts those at the start of a log.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_health::{
@@ -11,7 +11,6 @@ use ottla_health::{
     },
     shortened,
 };
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{
     DeletedBy, Following, GroupKind, GroupListing, Log, LogBounds, OffsetKey, OffsetRow, StateStoreError,
@@ -114,7 +113,6 @@ pub(crate) fn record(
 /// Records the unread records behind offsets that have expired. The caller must then [`store`] them.
 ///
 /// `is_whole` tells whether members of the group have read a topic, and none of its offsets is left.
-#[boxed]
 pub(crate) async fn record_expiry(
     env: &Env,
     topics: &Topics,
@@ -137,7 +135,6 @@ pub(crate) async fn record_expiry(
 }
 
 /// Whether records of a topic may wait for a group. `positions` count in the partitions that lack one of its `offsets`.
-#[boxed]
 pub(crate) async fn has_unread(
     env: &Env,
     topic: &Topic,
@@ -153,7 +150,6 @@ pub(crate) async fn has_unread(
 }
 
 /// Records the names and the unread records of topics that are about to be deleted. This comes first, so that a crash hides neither.
-#[boxed]
 pub(crate) async fn record_deletion(env: &Env, doomed: &[Arc<Topic>]) {
     if env.ownership.owns_all_shards() {
         let now = env.clock.wall().0;
@@ -248,7 +244,7 @@ pub(crate) fn publish(env: &Env, topics: &Topics) {
             let subject = loss.group.clone().unwrap_or_else(|| format!("topic {}", loss.topic));
             env.ownership.coordinates(&subject).then_some(subject)
         };
-        let mut by_subject = SortedMap::<String, Vec<&Loss>>::new();
+        let mut by_subject = BTreeMap::<String, Vec<&Loss>>::new();
         for (subject, loss) in pages.losses.iter().rev().filter_map(|it| Some((subject_of(it)?, it))) {
             by_subject.entry(subject).or_default().push(loss);
         }
@@ -401,7 +397,7 @@ async fn count_unread(env: &Env, topic: &Topic, places: &Places) -> Count {
     let (deadline, mut count) = (Instant::now() + PATIENCE, Count::default());
     let stored = places.stored.iter().filter(|(key, offset, _)| key.topic == topic.id && offset.0 >= 0);
     let stored =
-        SortedMap::from_iter(stored.map(|&(key, offset, finished)| (key.partition.0, (offset, finished))));
+        BTreeMap::from_iter(stored.map(|&(key, offset, finished)| (key.partition.0, (offset, finished))));
     let since = places.uncommitted.iter().find(|it| it.0 == topic.id);
     for (partition, log) in (0..).zip(&topic.partitions).filter(|_| !topic.is_internal) {
         let (offset, finished) = match (stored.get(&partition), since) {

@@ -9,7 +9,6 @@ use std::{
 };
 
 use ottla_budget::{Headroom, LONG_WAIT, Waiter, report_long_wait};
-use ottla_lean::LeanSort;
 use ottla_storage::conditions::{Case, causes::MEMORY_WAITS};
 
 use crate::{Env, metrics::ConnectionUsage};
@@ -84,7 +83,7 @@ impl Env {
         let all = self.metrics.connections.all().into_iter();
         let mut holders: Vec<_> = all.map(|it| (bytes(&it.usage).load(Ordering::Relaxed), it)).collect();
         holders.retain(|(bytes, _)| *bytes >= 1 << 10);
-        holders.lean_sort_by_key(|(bytes, _)| Reverse(*bytes));
+        holders.sort_by_key(|(bytes, _)| Reverse(*bytes));
         let named = holders.iter().take(HOLDERS_NAMED).map(|(bytes, connection)| {
             let client = connection.names.lock().client_id.clone();
             let client = client.map_or("a client".into(), |id| format!("client {id:?}"));

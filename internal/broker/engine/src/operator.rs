@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::{boxed, task::spawn};
 use ottla_security::{CLUSTER, Operation, ResourceKind};
 use ottla_storage::{PeerCall, PeerService};
 use serde::{Deserialize, Serialize};
@@ -270,7 +269,7 @@ impl Operator {
         let mut calls = self.env.ownership.peers().serve(PeerService::Engine);
         while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
             let operator = self.clone();
-            spawn(async move {
+            tokio::spawn(async move {
                 if let Some(group) = body.strip_prefix(PROGRESS_CALL) {
                     let _ = answer.send(operator.monitor.queues.answer_progress(group).await);
                 } else if let Some(question) = body.strip_prefix(ISOLATION_CALL) {
@@ -324,14 +323,12 @@ impl Operator {
     }
 
     /// Makes a call. The caller must check its [permission](OperatorCall::permission).
-    #[boxed]
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         self.operate_for(None, call).await
     }
 
     /// Makes a call for a connection. That connection stays open if the call disconnects its user, so that a command can
     /// change its own password and go on.
-    #[boxed]
     pub async fn operate_for(
         &self,
         caller: Option<Arc<Connection>>,

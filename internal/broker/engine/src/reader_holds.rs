@@ -3,11 +3,10 @@
 //! A review in `queues/retention.rs` reads the stored positions, and then releases the records before them. A position can move
 //! back at any time. Its log then keeps everything until the next review, and a review that is running cannot undo that.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::future::join_all;
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LogId, Offset, PartitionIndex, TopicId};
 use ottla_storage::{Log, OffsetKey, PeerService};
 use parking_lot::Mutex;
@@ -25,9 +24,9 @@ pub(crate) struct ReaderHolds(Mutex<Holds>);
 #[derive(Default)]
 struct Holds {
     /// The results of the last review. No log has released more.
-    released: SortedMap<LogId, Offset>,
+    released: BTreeMap<LogId, Offset>,
     /// The lowest positions since the last review began.
-    recent: SortedMap<LogId, Offset>,
+    recent: BTreeMap<LogId, Offset>,
 }
 
 impl ReaderHolds {
@@ -44,7 +43,6 @@ impl ReaderHolds {
     }
 
     /// Does that on all brokers, because any of them may lead the partitions soon. Release 0.5 ignores the call.
-    #[boxed]
     pub(crate) async fn hold_everywhere(
         &self,
         ownership: &Ownership,
@@ -80,13 +78,13 @@ impl ReaderHolds {
 
     /// A review calls this before it reads any position.
     pub(crate) fn begin_review(&self) {
-        self.0.lock().recent = SortedMap::new();
+        self.0.lock().recent = BTreeMap::new();
     }
 
     /// Ends a review, which has found the first offset that each log must keep.
     pub(crate) fn release(&self, found: Vec<(&Arc<dyn Log>, Offset)>) {
         let mut holds = self.0.lock();
-        holds.released = SortedMap::new();
+        holds.released = BTreeMap::new();
         for (log, first) in found {
             let first = holds.recent.get(&log.id()).map_or(first, |it| first.min(*it)).max(Offset::ZERO);
             log.release_before(first);

@@ -1,12 +1,11 @@
 //! A topic, and an immutable snapshot of all topics. The [catalog](crate::Catalog) publishes the snapshots.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fmt,
     sync::{Arc, OnceLock},
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{Log, Random, Storage, TopicRow};
 use thiserror::Error;
@@ -143,7 +142,7 @@ impl fmt::Debug for Topic {
 /// A snapshot of all topics.
 #[derive(Clone)]
 pub struct Topics {
-    by_name: SortedMap<Arc<str>, Arc<Topic>>,
+    by_name: BTreeMap<Arc<str>, Arc<Topic>>,
     by_id: HashMap<TopicId, Arc<Topic>>,
     /// The topics with a dot in their name, by their [metric name](names::metric_name).
     dotted: HashMap<String, Arc<Topic>>,
@@ -184,7 +183,7 @@ impl Topics {
 
     pub(crate) fn new(topics: impl IntoIterator<Item = Arc<Topic>>, built_in: Vec<Arc<Topic>>) -> Self {
         let mut all = Self {
-            by_name: SortedMap::new(),
+            by_name: BTreeMap::new(),
             by_id: HashMap::new(),
             dotted: HashMap::new(),
             partitions: 0,

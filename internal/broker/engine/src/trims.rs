@@ -3,10 +3,12 @@
 //! A view does not show the partitions of its records, and loses only its oldest ones. So only the deletion of all records has an
 //! equivalent there. Any other request must say itself where the view begins afterwards.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures_util::{FutureExt, future::join_all};
-use ottla_lean::{SortedMap, SortedSet, task::spawn};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{AppendError, BoxFuture, Log};
 use thiserror::Error;
@@ -45,19 +47,19 @@ pub(crate) fn begin(
     trims: &[Trim],
 ) -> BoxFuture<Vec<Result<Offset, TrimFailure>>> {
     let requester = requester.beginning(env);
-    let named = SortedSet::from_iter(trims.iter().map(|trim| trim.topic.id));
+    let named = BTreeSet::from_iter(trims.iter().map(|trim| trim.topic.id));
     let unnamed_view = |trim: &Trim| {
         // Kafka Streams deletes the records that it has processed, which readers of the view may still need.
         let is_routine = is_repartition(&trim.topic.name) && trim.before.is_some();
         topics.view_of(&trim.topic).filter(|view| !named.contains(&view.id) && !is_routine)
     };
-    let mut by_view = SortedMap::new();
+    let mut by_view = BTreeMap::new();
     for trim in trims {
         if let Some(view) = unnamed_view(trim) {
             by_view.entry(view.id).or_insert_with(|| (view.clone(), Vec::new())).1.push(trim.clone());
         }
     }
-    let prepared = SortedMap::from_iter(by_view.into_iter().map(|(id, (view, trims))| {
+    let prepared = BTreeMap::from_iter(by_view.into_iter().map(|(id, (view, trims))| {
         (id, prepare_view(env.clone(), requester.clone(), view, trims).boxed().shared())
     }));
     let begin_one = |trim: &Trim| -> BoxFuture<Result<Offset, TrimFailure>> {
@@ -68,7 +70,7 @@ pub(crate) fn begin(
         let env = env.clone();
         let requester = requester.clone();
         let Trim { topic, log, before } = trim.clone();
-        let task = spawn(async move {
+        let task = tokio::spawn(async move {
             let end = prepared.await?.get(&log.id()).copied();
             Ok(delete_records(&env, &requester, (&topic, &log), before.or(end)).await?)
         });
@@ -87,7 +89,7 @@ async fn prepare_view(
     requester: Requester,
     view: Arc<Topic>,
     trims: Vec<Trim>,
-) -> Result<Arc<SortedMap<LogId, Offset>>, TrimFailure> {
+) -> Result<Arc<BTreeMap<LogId, Offset>>, TrimFailure> {
     let view_log = &view.partitions[0];
     let _followed =
         losses::follow(&env, trims.iter().map(|trim| &trim.log).chain([view_log]).collect()).await;

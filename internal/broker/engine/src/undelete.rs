@@ -4,7 +4,6 @@
 use std::{fmt::Display, sync::Arc};
 
 use ottla_coordinator::classic::Refusal;
-use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::{OffsetRow, ShareKey};
 use serde::Deserialize;
@@ -55,7 +54,6 @@ impl UndeleteCall {
 }
 
 /// The caller must check that the user may alter the cluster.
-#[boxed(?Send)]
 pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Result<Value, OperatorError> {
     if broker.capabilities().moves_shards {
         return Err(OperatorError::Invalid("only a single broker knows this command".into()));

@@ -11,7 +11,6 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use ottla_lean::task::spawn;
 use ottla_records::LogId;
 use ottla_storage::{AppendError, DeliveryReceiver, Log, Storage};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -132,7 +131,7 @@ pub struct Advances {
 impl Advances {
     /// Completes tickets and wakes waiting tasks until the storage is closed.
     pub async fn run(mut self) {
-        spawn(async move {
+        tokio::spawn(async move {
             while let Some(ping) = self.pings.recv().await {
                 let _ = ping.send(());
             }

@@ -1,7 +1,8 @@
 //! Plans the deletion of versions. A soft deletion hides a version, but records with its id stay readable. Only then can a permanent
 //! deletion remove it.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_storage::{SchemaChange, SchemaKey};
 
 use crate::{
@@ -84,7 +85,7 @@ fn rows(
             .collect());
     }
     let unused =
-        SortedSet::from_iter(versions.iter().map(|it| it.id)).into_iter().filter(|id| !stays_in_use(*id));
+        BTreeSet::from_iter(versions.iter().map(|it| it.id)).into_iter().filter(|id| !stays_in_use(*id));
     // From the newest on, so that the index moves no other version.
     let keys = versions.iter().rev().map(|it| SchemaKey::Version(subject.into(), it.number));
     Ok(keys.chain(unused.map(SchemaKey::Schema)).map(removal).collect())

@@ -2,7 +2,6 @@
 
 use aws_lc_rs::digest::{Context, SHA256};
 use md5::{Digest as _, Md5};
-use ottla_lean::LeanSort;
 use serde_json::Value;
 
 use crate::{
@@ -47,7 +46,7 @@ impl Schema {
     /// The order of references means nothing, and clients differ in it.
     pub(crate) fn fingerprint(&self, canonical: &[u8]) -> Digest {
         let mut references = Vec::from_iter(&self.references);
-        references.lean_sort();
+        references.sort();
         let mut hash = Context::new(&SHA256);
         hash.update(
             to_json(&(self.schema_type, references, self.lasting_metadata(), &self.rule_set)).as_bytes(),

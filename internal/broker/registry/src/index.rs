@@ -2,9 +2,12 @@
 //!
 //! Rows arrive in the order of their last change, so no row may depend on an earlier one.
 
-use std::{ops::Bound, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_storage::{SchemaKey, SchemaRow};
 use serde_json::Value;
 
@@ -44,16 +47,16 @@ pub(crate) struct Index {
     pub(crate) skipped_id: i32,
     /// An estimate of its memory.
     pub(crate) bytes: usize,
-    schemas: SortedMap<i32, Identity>,
+    schemas: BTreeMap<i32, Identity>,
     /// The ids by the first bytes of their GUIDs and fingerprints.
-    by_digest: SortedSet<(u32, i32)>,
-    references: SortedMap<i32, Box<[(String, i32)]>>,
+    by_digest: BTreeSet<(u32, i32)>,
+    references: BTreeMap<i32, Box<[(String, i32)]>>,
     /// The versions are sorted, and a subject has at least one.
-    subjects: SortedMap<Arc<str>, Vec<Version>>,
+    subjects: BTreeMap<Arc<str>, Vec<Version>>,
     /// The id, the subject and the number of each version.
-    uses: SortedSet<(i32, Arc<str>, i32)>,
+    uses: BTreeSet<(i32, Arc<str>, i32)>,
     /// With the memory of each.
-    settings: SortedMap<String, (SettingsHead, usize)>,
+    settings: BTreeMap<String, (SettingsHead, usize)>,
 }
 
 impl Index {

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_lean::task::spawn_blocking;
 use ottla_schema::{Definition, Import, ReferenceWalk};
 use ottla_storage::BoxFuture;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking};
 
 use crate::{
     Error, Registry,

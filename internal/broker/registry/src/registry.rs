@@ -8,7 +8,6 @@ use std::{
 };
 
 use ottla_budget::{RAISE_BUDGET, RegistryPlan};
-use ottla_lean::{boxed, task::spawn};
 use ottla_schema::{Definition, Part};
 use ottla_storage::{
     BoxFuture, SchemaChange, SchemaRow, StateStoreError, Storage, TimeJudge,
@@ -118,7 +117,6 @@ impl Registry {
     }
 
     /// In a cluster, learns of the schemas that other brokers have just registered. Call it before you call a schema unknown.
-    #[boxed]
     pub async fn catch_up(self: &Arc<Self>) -> Result<(), Error> {
         if self.storage.cluster().is_none() {
             return Ok(());
@@ -215,7 +213,7 @@ impl Registry {
         }
         let registry = self.clone();
         // The index must learn of the change even if the caller leaves.
-        let committing = spawn(async move {
+        let committing = tokio::spawn(async move {
             let is_committed = registry.storage.schemas().change_schemas(seen, rows).await?;
             if is_committed {
                 registry.follow().await?;

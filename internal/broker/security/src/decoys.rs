@@ -3,7 +3,7 @@
 //! Anybody can request the salt and the iterations of a name. So a decoy takes the parameters of one of the stored users.
 //! A name keeps its decoy on every broker, as long as the stored users have the same kinds of parameters.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
 
 use crate::{Credential, Mechanism};
 
@@ -18,7 +18,7 @@ const ALPHABETS: [&[u8]; 3] = [
 
 /// The different parameters that the stored users have.
 #[derive(Debug, Default)]
-pub struct Decoys(SortedSet<Profile>);
+pub struct Decoys(BTreeSet<Profile>);
 
 /// The parameters of one user.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -40,7 +40,7 @@ enum SaltForm {
 impl Decoys {
     /// Takes the credentials of each user, the newest last.
     pub fn like<'a>(users: impl Iterator<Item = &'a [Credential]>) -> Self {
-        let mut profiles = SortedSet::new();
+        let mut profiles = BTreeSet::new();
         for profile in users.filter_map(Profile::of) {
             profiles.insert(profile);
         }
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn unknown_users_have_the_parameters_of_stored_ones() {
         let users = [user(&text_salt(&[9; 17]), 4096), user(&[200; 100], 8192), user(b"00ff00ff", 16_384)];
-        let (decoys, mut seen) = (like(&users), SortedSet::new());
+        let (decoys, mut seen) = (like(&users), BTreeSet::new());
         for name in (0..100).map(|number| format!("user-{number}")) {
             let both = Mechanism::ALL.map(|it| decoys.credential(&name, Some(it), &[], b"key"));
             assert_eq!(both[1], decoys.credential(&name, None, &[], b"key"));

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use ottla_lean::SortedMap;
-
 /// The quantity that a quota limits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum QuotaKind {
@@ -124,7 +122,7 @@ pub struct QuotaChange {
 
 /// The quotas of all entities.
 #[derive(Clone, Debug, Default)]
-pub struct Quotas(SortedMap<QuotaEntity, BTreeMap<QuotaKind, f64>>);
+pub struct Quotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKind, f64>>);
 
 impl Quotas {
     /// Sets a quota, or removes it.

@@ -6,9 +6,8 @@
 //! | those that decide when data is deleted | data stays as long as any broker would keep it |
 //! | those of zones | the broker with the lowest node id decides |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_storage::{SettingsOwner, StoredSettings};
 
 use crate::{
@@ -19,7 +18,7 @@ use crate::{
 };
 
 /// The stored configuration of each broker, by node id.
-pub type Configurations = SortedMap<i32, StoredSettings>;
+pub type Configurations = BTreeMap<i32, StoredSettings>;
 
 /// With different values, one broker would send clients to another that refuses them.
 const ZONES: [&str; 4] =
@@ -48,7 +47,7 @@ pub fn unknown_configuration() -> StoredSettings {
 pub fn different_cleanup_policies(brokers: &Configurations) -> Option<String> {
     let policies =
         Vec::from_iter(brokers.iter().filter_map(|(node, it)| Some((node, it.get(CLEANUP_POLICY)?))));
-    let names = |text: &str| SortedSet::from_iter(text.split(',').map(|name| name.trim().to_owned()));
+    let names = |text: &str| BTreeSet::from_iter(text.split(',').map(|name| name.trim().to_owned()));
     let (_, first) = policies.first()?;
     policies.iter().any(|(_, text)| names(text) != names(first)).then(|| {
         let parts = policies.iter().map(|(node, text)| format!("broker {node} has {CLEANUP_POLICY}={text}"));
@@ -66,7 +65,7 @@ impl BrokerSettings {
     /// Replaces the configured values that yield to those of other brokers. Returns a sentence for each.
     pub fn agree_with(&mut self, brokers: &Configurations) -> Vec<String> {
         let unlimited = StoredSettings::from(UNLIMITED.map(|(name, text)| (name.into(), text.into())));
-        let mut reasons = SortedMap::new();
+        let mut reasons = BTreeMap::new();
         for (node, stored) in brokers {
             let is_unknown = stored.contains_key(UNKNOWN);
             let stored = if is_unknown { &unlimited } else { stored };

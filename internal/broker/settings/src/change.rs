@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ottla_lean::SortedMap;
-
 use crate::{
     LETTER_GROUP, SCHEDULE_TARGET,
     error::{Scope, SettingError},
@@ -97,14 +95,14 @@ fn text_of<'a>(settings: &'a [(String, Option<String>)], setting: &str) -> Optio
 }
 
 /// Checked settings by name.
-pub(crate) type Given = SortedMap<&'static str, Value>;
+pub(crate) type Given = BTreeMap<&'static str, Value>;
 
 /// Checks settings with Kafka's names. If a setting is given twice, the later value counts.
 pub(crate) fn check<N: AsRef<str>, V: AsRef<str>>(
     scope: Scope,
     settings: impl IntoIterator<Item = (N, Option<V>)>,
 ) -> Result<Given, SettingError> {
-    let mut given = SortedMap::new();
+    let mut given = BTreeMap::new();
     for (name, text) in settings {
         let name = name.as_ref();
         let setting = scope.find(name).ok_or_else(|| SettingError::unknown(scope, name))?;

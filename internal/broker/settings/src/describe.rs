@@ -5,8 +5,6 @@
 
 use std::borrow::Cow;
 
-use ottla_lean::LeanSort;
-
 use crate::{
     DEAD_LETTERS_ENABLE, DELETION_PROTECTION, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, VALIDATION_SETTINGS,
     WAIT_FOR_GROUPS, WAIT_FOR_QUEUES,
@@ -143,7 +141,7 @@ fn broker_synonyms(setting: &'static Setting, broker: &BrokerSettings) -> Vec<Sy
         let values = broker.sources(unit.name).chain(default.as_ref().map(|it| (Source::DefaultConfig, it)));
         synonyms.extend(values.map(|(source, value)| Synonym::new(unit, unit.name, value, source)));
     }
-    synonyms.lean_sort_by_key(|synonym| synonym.source);
+    synonyms.sort_by_key(|synonym| synonym.source);
     synonyms.into_iter().skip_while(|synonym| synonym.name != setting.name).collect()
 }
 
@@ -159,7 +157,7 @@ pub fn describe_all_brokers(broker: &BrokerSettings) -> impl Iterator<Item = Des
 
 fn sorted(table: impl IntoIterator<Item = &'static Setting>) -> impl Iterator<Item = &'static Setting> {
     let mut settings: Vec<_> = table.into_iter().collect();
-    settings.lean_sort_by_key(|setting| setting.name);
+    settings.sort_by_key(|setting| setting.name);
     settings.into_iter()
 }
 

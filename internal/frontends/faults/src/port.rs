@@ -7,12 +7,11 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::task::{JoinHandle, spawn};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpSocket, TcpStream},
     sync::{oneshot, watch},
-    task::JoinSet,
+    task::{JoinHandle, JoinSet},
     time::sleep,
 };
 
@@ -73,7 +72,7 @@ impl Port {
         };
         self.set_frozen(false);
         let (stop, stopped) = oneshot::channel();
-        let task = spawn(accept(listener, upstream, self.is_frozen.subscribe(), stopped));
+        let task = tokio::spawn(accept(listener, upstream, self.is_frozen.subscribe(), stopped));
         self.socket = Some(Socket::Open(stop, task));
         Ok(())
     }
@@ -105,14 +104,14 @@ pub fn balance<F: Future<Output = Option<SocketAddr>> + Send + 'static>(
 ) -> io::Result<JoinHandle<()>> {
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    Ok(spawn(async move {
+    Ok(tokio::spawn(async move {
         loop {
             let Ok((client, _)) = listener.accept().await else {
                 sleep(FAILURE_PAUSE).await;
                 continue;
             };
             let choice = choose();
-            spawn(async move {
+            tokio::spawn(async move {
                 if let Some(address) = choice.await {
                     serve(client, Upstream { address, kafka: None }).await;
                 }

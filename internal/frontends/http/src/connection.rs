@@ -15,12 +15,11 @@ use std::{
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_budget::Headroom;
-use ottla_lean::task::{JoinHandle, spawn_local};
 use ottla_network::{SocketMemory, next_connection};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader},
     net::TcpListener,
-    task::yield_now,
+    task::{JoinHandle, spawn_local, yield_now},
     time::timeout,
 };
 use tokio_rustls::TlsAcceptor;

@@ -13,11 +13,15 @@ use std::{
 use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
-use ottla_lean::task::spawn_local;
 use ottla_storage::BoxFuture;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use tokio::{net::TcpStream, sync::oneshot, task::LocalSet, time::timeout};
+use tokio::{
+    net::TcpStream,
+    sync::oneshot,
+    task::{LocalSet, spawn_local},
+    time::timeout,
+};
 
 use crate::{
     connection::{self, Answering},

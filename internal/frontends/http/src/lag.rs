@@ -19,10 +19,10 @@ use ottla_engine::{
     groups::{GroupError, GroupOverview, Groups},
     lag::{GroupLag, Measured, PeerFigures, TopicLag, Total, measure},
 };
-use ottla_lean::task::spawn_local;
 use serde_json::Value;
 use tokio::{
     sync::Mutex,
+    task::spawn_local,
     time::{Instant, timeout},
 };
 

@@ -8,10 +8,10 @@ use std::{
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::StatusCode;
-use ottla_lean::task::spawn_local;
 use ottla_storage::{PEER_BYTES_MAX, PeerCall};
 use tokio::{
     sync::{Semaphore, mpsc},
+    task::spawn_local,
     time::timeout,
 };
 

@@ -12,13 +12,12 @@ use std::{
 };
 
 use ottla_engine::{Broker, groups::Groups, headroom};
-use ottla_lean::task::spawn_local;
 use ottla_network::{ConnectionLimits, Passwords};
 use ottla_storage::PeerService;
 use tokio::{
     runtime::{Builder, Runtime},
     sync::{mpsc, watch},
-    task::{LocalSet, yield_now},
+    task::{LocalSet, spawn_local, yield_now},
     time::timeout,
 };
 

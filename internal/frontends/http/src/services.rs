@@ -4,9 +4,8 @@ use std::{rc::Rc, sync::Arc};
 
 use hyper::StatusCode;
 use ottla_engine::{Broker, BrokerHandle, groups::Groups, workers::Workers};
-use ottla_lean::task::spawn_local;
 use ottla_network::{ConnectionLimits, Passwords};
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, task::spawn_local};
 
 use crate::{
     alerts::Alerts,

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use ottla_engine::rules::ResourceKind;
-use ottla_lean::task::spawn_local;
 use ottla_storage::conditions::Case;
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::{task::spawn_local, time::timeout};
 
 use crate::{
     causes::NETWORK_THREAD_STUCK,

@@ -3,8 +3,9 @@
 //! Java's consumer accepts a preferred replica only if Metadata lists it, and would otherwise ask the leader for ever. So a
 //! partition has no more followers than it shows replicas.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::Broker;
-use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::Shard;
 
@@ -13,7 +14,7 @@ use crate::zone::{Reachable, shown_leader};
 #[derive(Default)]
 pub(crate) struct Followers {
     /// The brokers of each zone. Empty if only leaders serve readers.
-    by_zone: SortedMap<String, Vec<i32>>,
+    by_zone: BTreeMap<String, Vec<i32>>,
     least_replicas: usize,
 }
 

@@ -7,9 +7,8 @@ use ottla_engine::{
     groups::Groups,
     metrics::{AdapterMemory, Listed},
 };
-use ottla_lean::task::spawn_local;
 use ottla_network::{Accepted, Incoming, Network, NetworkThread, Threads};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, task::spawn_local};
 
 use crate::{
     connection::{self, Limits, Patience},

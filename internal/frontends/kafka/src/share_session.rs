@@ -3,7 +3,7 @@
 //! A session ends with the connection that has opened it, and its records then become available again.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     net::SocketAddr,
     sync::{
         Arc,
@@ -19,7 +19,6 @@ use ottla_engine::{
     queues::{Isolation, Pace, Queue, QueueError},
     settings::QueueSettings,
 };
-use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
 use ottla_records::Offset;
 use ottla_storage::{Log, OffsetKey};
@@ -65,7 +64,7 @@ pub(crate) struct ShareSession {
 
 #[derive(Default)]
 struct Partitions {
-    all: SortedMap<OffsetKey, Partition>,
+    all: BTreeMap<OffsetKey, Partition>,
     /// The one that has given records last. The next fetch begins behind it.
     last_served: Option<OffsetKey>,
     /// Where the first fetch begins. Sessions that begin at the same partition would keep meeting each other.

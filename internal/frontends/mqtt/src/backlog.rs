@@ -205,7 +205,8 @@ impl FromIterator<Span> for Backlog {
 #[cfg(test)]
 mod tests {
 
-    use ottla_lean::SortedSet;
+    use std::collections::BTreeSet;
+
     use ottla_storage::{Random, SeededRandom};
 
     use super::*;
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn no_record_leaves_a_backlog_until_it_is_dropped() {
         for seed in 0..6 {
-            let (random, mut wanted) = (SeededRandom::new(seed), SortedSet::new());
+            let (random, mut wanted) = (SeededRandom::new(seed), BTreeSet::new());
             let (mut halves, mut end) = ([Backlog::default(), Backlog::default()], 0);
             for _ in 0..5000 {
                 end += 1 + (random.next_u64() % [3, 300, 30_000][seed as usize % 3]) as i64;

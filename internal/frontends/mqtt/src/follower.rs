@@ -1,6 +1,11 @@
 //! Reads each new record of the routed topics once, and gives its message to the hub.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_budget::INLINE_BYTES;
 use ottla_engine::{
@@ -8,7 +13,6 @@ use ottla_engine::{
     read::Isolation,
     records::{Page, PageRequest},
 };
-use ottla_lean::{SortedMap, SortedSet, map::Entry};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, ReadError, ReadRequest, conditions::Case};
 use tokio::{
@@ -53,7 +57,7 @@ impl Server {
         loop {
             self.find_logs(|_| true);
             let watch = self.network.handle.watch(self.logs.borrow().values());
-            let (mut due, mut failed) = (self.all_logs(), SortedSet::new());
+            let (mut due, mut failed) = (self.all_logs(), BTreeSet::new());
             let mut retry_at = Instant::now();
             loop {
                 let mut work = WorkSinceYield::default();
@@ -125,7 +129,7 @@ impl Server {
         self.outbox.order.borrow_mut().is_needed |= logs.len() > 1;
     }
 
-    pub(crate) fn all_logs(&self) -> SortedSet<LogId> {
+    pub(crate) fn all_logs(&self) -> BTreeSet<LogId> {
         self.logs.borrow().keys().copied().collect()
     }
 
@@ -167,9 +171,9 @@ impl Server {
 
     /// Gives the durable messages of MQTT clients to the hub in the order of their arrival, whatever their logs. Adds those logs
     /// to `due`, which also leaves failed reads and open transactions to [`advance`](Self::advance).
-    async fn follow_runs(&self, due: &mut SortedSet<LogId>, work: &mut WorkSinceYield) {
+    async fn follow_runs(&self, due: &mut BTreeSet<LogId>, work: &mut WorkSinceYield) {
         // For each log: the messages that were read ahead, and the offset after them. They belong to one flush of the outbox.
-        let mut read = SortedMap::<LogId, (VecDeque<Message>, Offset)>::new();
+        let mut read = BTreeMap::<LogId, (VecDeque<Message>, Offset)>::new();
         let count = self.outbox.order.borrow().runs.len();
         for _ in 0..count {
             let run = self.outbox.order.borrow_mut().runs.pop_front_if(|run| run.commit.outcome().is_some());

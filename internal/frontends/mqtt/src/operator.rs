@@ -1,5 +1,7 @@
 //! Answers an operator's calls about sessions and retained messages. `docs/use/mqtt-devices.md` describes the JSON.
 
+use std::collections::BTreeMap;
+
 use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -7,7 +9,6 @@ use base64::{
 use ottla_engine::operator::{
     MqttCall, OperatorCall, OperatorError, Paging, RetainedName, SessionName, SessionQuery,
 };
-use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::{Properties, Publish, QoS, Reason, names};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::Clock;
@@ -95,7 +96,7 @@ impl Server {
                     Ok((parked, unread.or(end)))
                 })
                 .await?;
-            let (hub, mut found) = (self.hub.borrow(), SortedMap::new());
+            let (hub, mut found) = (self.hub.borrow(), BTreeMap::new());
             for mut saved in parked.iter().filter_map(|parked| decode(parked, &self.memory)) {
                 hub.parked.complete_backlog(&mut saved);
                 let end_of = |log| hub.positions.get(&log).map_or(Offset::ZERO, |position| position.next);

@@ -7,7 +7,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     rc::Rc,
     sync::Arc,
     task::{Context, Waker},
@@ -19,10 +19,12 @@ use ottla_engine::{
     records::{self, PreparedBatch},
     schemas::ValidationError,
 };
-use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_mqtt_protocol::{Publish, Reason};
 use ottla_records::{BatchBuilder, LogId, NewRecord};
-use tokio::{sync::Notify, task::coop::unconstrained};
+use tokio::{
+    sync::Notify,
+    task::{coop::unconstrained, spawn_local},
+};
 
 use crate::{
     commit::Commit,
@@ -44,7 +46,7 @@ pub(crate) struct Outbox {
     handle: Rc<BrokerHandle>,
     ids: LogIds,
     term: Rc<Term>,
-    open: RefCell<SortedMap<LogId, OpenBatch>>,
+    open: RefCell<BTreeMap<LogId, OpenBatch>>,
     open_bytes: Cell<usize>,
     /// The batches that wait for a worker. The first one stays here while it is compressed.
     queued: RefCell<VecDeque<SealedBatch>>,

@@ -1,8 +1,7 @@
 //! Converts messages to records, and records to messages. `docs/use/mqtt.md` has the table.
 
-use std::{rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::{Property, Publish, QoS, names};
 use ottla_records::{LogId, NewHeader, NewRecord, Offset, Record, TimestampMs};
 use ottla_storage::TimeJudge;
@@ -217,7 +216,7 @@ fn is_true(bytes: &[u8]) -> bool {
 
 /// The id in places for each imported log. Empty without an import.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogIds(pub(crate) Arc<SortedMap<LogId, LogId>>);
+pub(crate) struct LogIds(pub(crate) Arc<BTreeMap<LogId, LogId>>);
 
 impl LogIds {
     /// The id that locations have for this log of the storage.

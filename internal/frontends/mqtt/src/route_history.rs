@@ -1,9 +1,8 @@
 //! The routes of earlier runs of the server. Sessions may still wait for the records that those routes have placed.
 
-use std::{mem, sync::Arc};
+use std::{collections::BTreeSet, mem, sync::Arc};
 
 use ottla_engine::Broker;
-use ottla_lean::SortedSet;
 
 use crate::{
     backlog::Positions,
@@ -53,7 +52,7 @@ impl RouteHistory {
     }
 
     /// The Kafka topics of all these routes.
-    pub(crate) fn topics(&self) -> SortedSet<&Arc<str>> {
+    pub(crate) fn topics(&self) -> BTreeSet<&Arc<str>> {
         self.former.iter().flat_map(|former| former.routes.topics()).chain(self.current.topics()).collect()
     }
 

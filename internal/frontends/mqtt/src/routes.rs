@@ -1,8 +1,7 @@
 //! Routes decide the Kafka topic and the key for each MQTT topic.
 
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
 
-use ottla_lean::SortedSet;
 use ottla_mqtt_protocol::names;
 use thiserror::Error;
 
@@ -54,7 +53,7 @@ impl Route {
         if !names::is_text(&filter) || !names::is_filter(&filter) || filter.contains(['{', '}']) {
             return Err(RouteError::Filter);
         }
-        let mut seen = SortedSet::new();
+        let mut seen = BTreeSet::new();
         if let Some(twice) = names.iter().flatten().find(|name| !seen.insert(**name)) {
             return Err(RouteError::Twice(String::from(*twice)));
         }
@@ -97,7 +96,7 @@ impl Routes {
     }
 
     /// The Kafka topics.
-    pub fn topics(&self) -> SortedSet<&Arc<str>> {
+    pub fn topics(&self) -> BTreeSet<&Arc<str>> {
         self.routes.iter().map(|route| &route.topic).chain([&self.default_topic]).collect()
     }
 

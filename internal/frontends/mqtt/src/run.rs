@@ -3,12 +3,11 @@
 use std::{cell::RefCell, error, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, MQTT_STATE_TOPIC, Topic, operator::MqttCall};
-use ottla_lean::task::spawn_local;
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Incoming, NetworkThread};
 use tokio::{
     sync::{Mutex, Notify, mpsc, oneshot},
-    task::JoinSet,
+    task::{JoinSet, spawn_local},
     time::sleep,
 };
 

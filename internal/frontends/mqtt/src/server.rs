@@ -1,9 +1,8 @@
 //! The configuration of the MQTT server, and the state that its tasks share.
 
-use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic};
-use ottla_lean::SortedMap;
 use ottla_network::NetworkThread;
 use ottla_records::LogId;
 use ottla_storage::{Log, ReadError, StateStoreError};
@@ -100,7 +99,7 @@ pub(crate) struct Server {
     pub(crate) indexed: Notify,
     pub(crate) outbox: Outbox,
     /// The partitions of the topics of the current and the former routes.
-    pub(crate) logs: RefCell<SortedMap<LogId, Arc<dyn Log>>>,
+    pub(crate) logs: RefCell<BTreeMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
     pub(crate) progress: Notify,
     pub(crate) filter_permissions: RefCell<FilterPermissions>,

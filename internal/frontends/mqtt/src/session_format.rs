@@ -1,9 +1,12 @@
 //! The journal's values for a session, and for the parts of its subscriptions.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use bytes::{Buf, BufMut};
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_mqtt_protocol::{Options, Properties, QoS, names};
 use ottla_records::{Offset, TimestampMs};
 
@@ -121,8 +124,8 @@ pub(crate) fn decode_session(key: &str, value: &[u8], memory: &Memory) -> Option
 }
 
 /// The values of these parts of a session's subscriptions. An empty part has none.
-pub(crate) fn encode_subscriptions(session: &Session, parts: &SortedSet<u32>) -> Vec<(u32, Option<Vec<u8>>)> {
-    let mut parts = SortedMap::from_iter(parts.iter().map(|part| (*part, Vec::new())));
+pub(crate) fn encode_subscriptions(session: &Session, parts: &BTreeSet<u32>) -> Vec<(u32, Option<Vec<u8>>)> {
+    let mut parts = BTreeMap::from_iter(parts.iter().map(|part| (*part, Vec::new())));
     if session.is_persistent() && !parts.is_empty() {
         session
             .subscriptions

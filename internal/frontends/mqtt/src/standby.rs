@@ -4,6 +4,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeSet,
     error::Error,
     future::pending,
     pin::pin,
@@ -13,7 +14,6 @@ use std::{
 };
 
 use ottla_engine::{Broker, MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, Topic};
-use ottla_lean::SortedSet;
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, NetworkThread};
 use ottla_records::LogId;
@@ -191,12 +191,12 @@ impl Standby {
         Ok(end)
     }
 
-    fn offer_unless_home_does(&self, cluster: &dyn Cluster) -> Option<SortedSet<Shard>> {
+    fn offer_unless_home_does(&self, cluster: &dyn Cluster) -> Option<BTreeSet<Shard>> {
         if self.home_offers(cluster) {
             cluster.offer_together(&[]);
             return None;
         }
-        self.offer(cluster, SortedSet::new())
+        self.offer(cluster, BTreeSet::new())
     }
 
     /// The home, if it is another broker.
@@ -225,7 +225,7 @@ impl Standby {
     }
 
     /// Offers to lead MQTT's logs, and these shards. Returns all shards of the offer if the cluster has chosen this broker.
-    fn offer(&self, cluster: &dyn Cluster, mut shards: SortedSet<Shard>) -> Option<SortedSet<Shard>> {
+    fn offer(&self, cluster: &dyn Cluster, mut shards: BTreeSet<Shard>) -> Option<BTreeSet<Shard>> {
         shards.extend(self.logs().into_iter().map(Shard::of_log).chain([Shard::ANCHOR]));
         cluster.offer_together(&Vec::from_iter(shards.iter().copied()));
         let is_chosen = cluster.owner_of_together() == Some(self.broker().settings().node_id);

@@ -3,7 +3,6 @@
 use std::{cell::RefCell, fmt, io, rc::Rc, sync::Arc};
 
 use ottla_engine::Broker;
-use ottla_lean::boxed;
 use ottla_network::{Gate, Network, Threads};
 use tokio::sync::Mutex;
 
@@ -29,7 +28,6 @@ pub struct Mqtt {
 
 impl Mqtt {
     /// Creates the missing topics. A single broker also checks the stored sessions.
-    #[boxed]
     pub async fn open(broker: &Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
         let mut home = None;
         let stored = if broker.capabilities().moves_shards {

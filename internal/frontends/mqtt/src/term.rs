@@ -3,10 +3,13 @@
 //! The hub reads wrong bounds from a log that has moved. So the end of any tenure forbids appends to all logs. For the same
 //! reason, the server does not use the new partitions of a topic before they have all moved to this broker.
 
-use std::{cell::RefCell, collections::HashMap, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use ottla_engine::Topic;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{AppendError, Cluster, Log, Shard, Tenure};
 use tokio::sync::{mpsc, watch};
@@ -27,7 +30,7 @@ enum Rights {
 }
 
 struct Holdings {
-    tenures: SortedMap<Shard, Tenure>,
+    tenures: BTreeMap<Shard, Tenure>,
     /// How many partitions of each topic the term has adopted.
     partitions: HashMap<TopicId, usize>,
     appends: mpsc::Sender<()>,
@@ -42,7 +45,7 @@ impl Term {
     /// `None` unless this broker serves all these shards. The channel closes after the term and all its appends have ended.
     pub(crate) fn begin(
         cluster: &dyn Cluster,
-        shards: &SortedSet<Shard>,
+        shards: &BTreeSet<Shard>,
     ) -> Option<(Self, mpsc::Receiver<()>)> {
         let (tenures, (appends, ended)) = (tenures(cluster, shards.iter().copied())?, mpsc::channel(1));
         let rights = Rights::Held(Holdings { tenures, partitions: HashMap::new(), appends }).into();
@@ -57,10 +60,10 @@ impl Term {
         }
     }
 
-    pub(crate) fn shards(&self) -> SortedSet<Shard> {
+    pub(crate) fn shards(&self) -> BTreeSet<Shard> {
         match &*self.rights.borrow() {
             Rights::Held(held) => held.tenures.keys().copied().collect(),
-            _ => SortedSet::new(),
+            _ => BTreeSet::new(),
         }
     }
 
@@ -126,6 +129,6 @@ impl Term {
 }
 
 /// `None` unless this broker serves all these shards.
-fn tenures(cluster: &dyn Cluster, shards: impl Iterator<Item = Shard>) -> Option<SortedMap<Shard, Tenure>> {
+fn tenures(cluster: &dyn Cluster, shards: impl Iterator<Item = Shard>) -> Option<BTreeMap<Shard, Tenure>> {
     shards.map(|shard| Some((shard, cluster.tenure(shard)?))).collect()
 }

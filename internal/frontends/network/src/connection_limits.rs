@@ -10,10 +10,9 @@ use std::{
 };
 
 use ottla_engine::{Broker, headroom};
-use ottla_lean::task::spawn_local;
 use ottla_storage::conditions::{Case, CommandKind};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::{task::spawn_local, time::sleep};
 
 use crate::causes::REFUSED_CONNECTIONS;
 

@@ -18,10 +18,9 @@ use ottla_engine::{
     ADMIN, AUDIT, Broker,
     rules::{ANONYMOUS, Credential, Mechanism},
 };
-use ottla_lean::{boxed, task::spawn_blocking};
 use ottla_storage::conditions::Case;
 use parking_lot::Mutex;
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
 
 use crate::{
     causes::FAILED_LOGINS,
@@ -152,7 +151,6 @@ impl<'a> Attempt<'a> {
     }
 
     /// Waits until the client may make a guess for this user. The checks of passwords in clear text call it themselves.
-    #[boxed]
     pub async fn take_turn(&self, user: &str) {
         let turn = self.passwords.turns.take(self.peer.ip(), self.login, Some((user, self.client_id))).await;
         *self.turn.lock() = Some(turn);
@@ -178,13 +176,11 @@ impl<'a> Attempt<'a> {
     }
 
     /// Whether a stored user has this password.
-    #[boxed]
     pub async fn check(&self, user: &str, password: &[u8]) -> bool {
         self.matches(user, password, None).await
     }
 
     /// Like [`check`](Self::check), but the users that are configured for this Kafka listener count too.
-    #[boxed]
     pub async fn check_at(&self, listener: &str, user: &str, password: &[u8]) -> bool {
         self.matches(user, password, Some(listener)).await
     }

@@ -7,7 +7,7 @@
 //! A protocol whose clients all reconnect at once lets them [wait for space](Probations::begin_when_free) instead.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     future::pending,
     hash::{BuildHasher, RandomState},
     net::{IpAddr, Ipv6Addr},
@@ -18,7 +18,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
@@ -68,7 +67,7 @@ struct Ledger {
     bytes_max: usize,
     bytes: usize,
     next_id: u64,
-    connections: SortedMap<u64, Entry>,
+    connections: BTreeMap<u64, Entry>,
     bytes_by_address: HashMap<IpAddr, usize>,
 }
 

@@ -4,7 +4,6 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
-use ottla_lean::task::spawn_on;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::sleep};
 
@@ -61,7 +60,7 @@ impl SpareBuffers {
         spares.buffers.push(buffer);
         spares.was_used = true;
         if !mem::replace(&mut spares.has_timer, true) {
-            spawn_on(&runtime, self.clone().free_when_idle());
+            runtime.spawn(self.clone().free_when_idle());
         }
     }
 

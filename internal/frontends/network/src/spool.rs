@@ -4,6 +4,7 @@
 //! All frames share one file, so they need only one descriptor. The file has no name, and exists only while it holds a frame.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io,
     os::unix::fs::{FileExt, OpenOptionsExt},
@@ -14,12 +15,12 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use ottla_lean::{SortedMap, boxed, task::spawn_blocking};
 use parking_lot::Mutex;
 use rustix::{
     fs::fstatvfs,
     process::{Resource, getrlimit},
 };
+use tokio::task::spawn_blocking;
 
 /// After waiting this long for memory, a frame with records begins to arrive in the spool.
 pub const SPOOL_AFTER: Duration = Duration::from_millis(500);
@@ -40,7 +41,7 @@ struct Shared {
     /// Only blocking threads take this lock.
     file: Mutex<Weak<File>>,
     /// The end of each range, by its start.
-    ranges: Mutex<SortedMap<u64, u64>>,
+    ranges: Mutex<BTreeMap<u64, u64>>,
 }
 
 /// The bytes of a frame so far. Dropping it frees their range.
@@ -72,7 +73,6 @@ impl Spool {
     }
 
     /// Starts a frame of `len` bytes with its first bytes.
-    #[boxed]
     pub async fn begin(&self, len: usize, first: BytesMut) -> Result<Spooled, Unspooled> {
         let spool = self.clone();
         let begin = move |first: &[u8]| {
@@ -132,7 +132,6 @@ impl Spooled {
     ///
     /// # Errors
     /// If the disk is full or fails. The earlier bytes can still be read.
-    #[boxed]
     pub async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
         let (range, at) = (self.range.clone(), self.len as u64);
         let len = bytes.len();
@@ -142,7 +141,6 @@ impl Spooled {
     }
 
     /// Reads its bytes into an empty buffer that has space for them.
-    #[boxed]
     pub async fn read(self, mut buffer: BytesMut) -> io::Result<BytesMut> {
         let reading = move || {
             let Self { range, len } = self;

@@ -13,11 +13,10 @@ use std::{
 };
 
 use ottla_engine::{Broker, BrokerHandle};
-use ottla_lean::task::spawn_local;
 use tokio::{
     runtime::Builder,
     sync::{Semaphore, mpsc, oneshot, watch},
-    task::{JoinSet, LocalSet},
+    task::{JoinSet, LocalSet, spawn_local},
     time::timeout,
 };
 

@@ -8,7 +8,6 @@ use ottla_engine::{
     metrics::ListenerCertificate,
     rules::{NameRules, distinguished_name},
 };
-use ottla_lean::boxed;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
@@ -71,7 +70,6 @@ impl Tls {
     }
 
     /// Calls [`accept_tls`] without a limit for the socket's buffers. Programs of earlier releases can reach this method.
-    #[boxed(?Send)]
     pub async fn accept(
         &self,
         stream: TcpStream,
@@ -83,7 +81,6 @@ impl Tls {
 }
 
 /// Does the handshake. Returns the stream, and the user if the client has a certificate.
-#[boxed(?Send)]
 pub async fn accept_tls(
     tls: &Tls,
     stream: TcpStream,

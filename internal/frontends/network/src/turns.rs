@@ -14,7 +14,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::task::spawn_on;
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
@@ -134,7 +133,7 @@ impl Turns {
             let count = queue.count().filter(|_| client.is_some());
             let doublings = count.map_or(0, |(key, step)| self.count_failure(key) / step);
             let delay = delay.saturating_mul(1 << doublings.min(DOUBLINGS_MAX));
-            spawn_on(&runtime, async move {
+            runtime.spawn(async move {
                 sleep(delay).await;
                 drop(permit);
             });
@@ -171,8 +170,7 @@ impl Turns {
 mod tests {
     use std::rc::Rc;
 
-    use ottla_lean::task::spawn_local;
-    use tokio::task::LocalSet;
+    use tokio::task::{LocalSet, spawn_local};
 
     use super::*;
 

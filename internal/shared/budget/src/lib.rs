@@ -12,6 +12,7 @@
 //!
 //! Invariant: only the plan divides memory. Other code reads a size from it, and may check how full a pool is.
 
+mod blocking;
 mod headroom;
 mod holders;
 mod plan;
@@ -20,6 +21,7 @@ mod untaken;
 mod waits;
 mod workers;
 
+pub use blocking::block_thread_on;
 pub use headroom::{Headroom, Host, HostUsage, NoHeadroom, SMALL_WORK_BYTES, SocketShare};
 pub use holders::as_own_holder;
 pub use plan::{

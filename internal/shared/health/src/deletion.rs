@@ -4,11 +4,10 @@
 //! of restores. They are upper bounds, because compaction removes records, and because the markers of transactions have offsets too.
 
 use std::{
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     ops::Range,
 };
-
-use ottla_lean::SortedMap;
 
 use crate::{gaps::Gaps, lag::records_behind, shortened};
 
@@ -20,7 +19,7 @@ const ALLOWANCE_FACTOR: u64 = 10;
 /// The records that a change deletes. A plan is empty if the change needs no confirmation.
 #[derive(Default)]
 pub struct Plan {
-    losses: SortedMap<String, Loss>,
+    losses: BTreeMap<String, Loss>,
     /// Whether the change can delete records of topics that the user may not describe.
     pub has_hidden_topics: bool,
     /// Whether some groups are unknown, or hidden from the user.

@@ -2,8 +2,6 @@
 
 use std::cmp::Reverse;
 
-use ottla_lean::LeanSort;
-
 /// The facts that make a case important.
 #[derive(Clone, Copy, Debug)]
 pub struct Weight {
@@ -17,8 +15,8 @@ pub struct Weight {
 pub fn by_importance(cases: &[Weight]) -> Vec<usize> {
     let mut largest = Vec::from_iter(0..cases.len());
     let mut newest = largest.clone();
-    largest.lean_sort_by_key(|at| (Reverse(cases[*at].size), cases[*at].began));
-    newest.lean_sort_by_key(|at| Reverse((cases[*at].began, cases[*at].size)));
+    largest.sort_by_key(|at| (Reverse(cases[*at].size), cases[*at].began));
+    newest.sort_by_key(|at| Reverse((cases[*at].began, cases[*at].size)));
     let mut is_taken = vec![false; cases.len()];
     let turns = largest.into_iter().zip(newest).flat_map(<[usize; 2]>::from);
     turns.filter(|at| !std::mem::replace(&mut is_taken[*at], true)).collect()

@@ -1,8 +1,6 @@
 //! Tells which records new settings of a topic delete, and when. All settings have Kafka's names, and their values are texts without units.
 
-use std::time::Duration;
-
-use ottla_lean::SortedSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::deletion::{Contents, Loss, Partition, count, share};
 
@@ -24,7 +22,7 @@ pub struct Retention {
     bytes: Option<u64>,
     compacts: bool,
     waits_for_queues: bool,
-    awaited_groups: SortedSet<String>,
+    awaited_groups: BTreeSet<String>,
 }
 
 /// The limits of a change that can delete records.
@@ -173,7 +171,7 @@ pub fn keeps_less(name: &str, old: Option<&str>, new: Option<&str>) -> bool {
 }
 
 /// The elements of a setting that is a list.
-pub fn elements(list: &str) -> SortedSet<&str> {
+pub fn elements(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).filter(|it| !it.is_empty()).collect()
 }
 

@@ -20,7 +20,6 @@ use hyper::{
 };
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
-use ottla_lean::boxed;
 use rustls::{ClientConfig, pki_types::CertificateDer};
 use tokio::{
     runtime::Builder,
@@ -142,7 +141,6 @@ impl HttpClient {
     }
 
     /// Sends a GET request. It runs on the caller's runtime.
-    #[boxed]
     pub async fn fetch(&self, url: &str) -> Result<Response, HttpError> {
         self.call(url, "*/*", None, None).await
     }
@@ -163,7 +161,6 @@ impl HttpClient {
     }
 
     /// Sends an encoded form with basic authentication, and asks for JSON. It runs on the caller's runtime.
-    #[boxed]
     pub async fn post_form(&self, url: &str, login: &[u8], form: &str) -> Result<Response, HttpError> {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
@@ -171,13 +168,11 @@ impl HttpClient {
     }
 
     /// Posts bytes. The headers replace the client's own. It runs on the caller's runtime.
-    #[boxed]
     pub async fn post(&self, url: &str, headers: HeaderMap, body: Bytes) -> Result<Response, HttpError> {
         self.call(url, "*/*", None, Some((headers, body))).await
     }
 
     /// Opens a connection, and closes it without a request. The caller must limit the time.
-    #[boxed]
     pub async fn probe(&self, url: &str) -> Result<(), HttpError> {
         self.connect(url.parse::<Uri>().map_err(failed)?).await.map(drop)
     }

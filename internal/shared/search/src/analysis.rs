@@ -2,10 +2,10 @@
 
 use std::{
     cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hasher},
 };
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use serde::Serialize;
 
 use crate::{Encoding, Record};
@@ -23,15 +23,15 @@ const SIZE_BITS: u32 = 8;
 /// Counts the records that it is given.
 #[derive(Debug)]
 pub struct Analysis {
-    partitions: SortedMap<i32, PartitionReport>,
+    partitions: BTreeMap<i32, PartitionReport>,
     without_key: u64,
     tombstones: u64,
     key_sizes: Sizes,
     value_sizes: Sizes,
     /// The smallest hashes of keys. How closely they lie tells how many keys there are.
-    hashes: SortedSet<u64>,
+    hashes: BTreeSet<u64>,
     /// The frequent keys by their hashes, as Misra and Gries count them.
-    counters: SortedMap<u64, (u64, Vec<u8>)>,
+    counters: BTreeMap<u64, (u64, Vec<u8>)>,
     has_exact_counters: bool,
 }
 
@@ -78,7 +78,7 @@ pub struct KeyReport {
 #[derive(Debug, Default)]
 struct Sizes {
     /// By the rounded size.
-    counts: SortedMap<usize, u64>,
+    counts: BTreeMap<usize, u64>,
     extremes: Option<(usize, usize)>,
 }
 
@@ -91,8 +91,8 @@ impl Analysis {
             tombstones: 0,
             key_sizes: Sizes::default(),
             value_sizes: Sizes::default(),
-            hashes: SortedSet::new(),
-            counters: SortedMap::new(),
+            hashes: BTreeSet::new(),
+            counters: BTreeMap::new(),
             has_exact_counters: true,
         }
     }
@@ -148,7 +148,7 @@ impl Analysis {
         // A count of 1 says nothing about a key if counters were dropped.
         let is_telling = |(count, _): &&(u64, _)| self.has_exact_counters || *count > 1;
         let mut frequent = Vec::from_iter(self.counters.values().filter(is_telling));
-        frequent.lean_sort_by_key(|(count, key)| (Reverse(*count), key));
+        frequent.sort_by_key(|(count, key)| (Reverse(*count), key));
         let shown =
             |(records, key): &(u64, Vec<u8>)| KeyReport { key: show(key, key_encoding), records: *records };
         Report {

@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use ottla_lean::LeanSort;
-
 use crate::{Filter, Headers, Host, Key, Pattern, Record, Scope};
 
 /// The conditions that a record must all meet.
@@ -47,7 +45,7 @@ impl Query {
         let patterns =
             self.patterns.iter_mut().filter(|(wanted, it)| it.is_highlighted && wanted.includes(scope));
         let mut ranges = Vec::from_iter(patterns.flat_map(|(_, pattern)| pattern.matches(shown, host)));
-        ranges.lean_sort_by_key(|it| it.start);
+        ranges.sort_by_key(|it| it.start);
         ranges.dedup_by(|next, kept| {
             let overlaps = next.start < kept.end;
             kept.end = if overlaps { kept.end.max(next.end) } else { kept.end };

@@ -1,6 +1,6 @@
 //! Puts the keys of a listing in order, with bounded memory, even if the store lists them in another order.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
 
 /// The most keys that one search of an unsorted listing keeps. They take about 1 MB.
 const KEYS_MAX: usize = 10_000;
@@ -37,7 +37,7 @@ where
     if !matches!(page.more, MoreKeys::Anywhere(_)) {
         return Ok(page);
     }
-    let (mut keys, mut more) = (SortedSet::default(), MoreKeys::None);
+    let (mut keys, mut more) = (BTreeSet::default(), MoreKeys::None);
     let mut last_of_first_pass: Option<String> = None;
     loop {
         let is_wanted = |key: &String| last_of_first_pass.as_ref().is_none_or(|last| key <= last);

@@ -1,11 +1,10 @@
 //! The transactions of one log: which are open, and which were aborted. This follows from the batches alone.
 
 use std::{
-    collections::BinaryHeap,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
     ops::{ControlFlow, Range},
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, Offset, Outcome, ProducerId, ProducerInstance};
 
 /// A transaction that has records in a log, but no marker yet.
@@ -32,8 +31,8 @@ pub struct Aborted {
 /// The open transactions of a log.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct OpenTransactions {
-    by_producer: SortedMap<ProducerId, OpenTransaction>,
-    firsts: SortedSet<Offset>,
+    by_producer: BTreeMap<ProducerId, OpenTransaction>,
+    firsts: BTreeSet<Offset>,
 }
 
 impl OpenTransactions {

@@ -1,10 +1,9 @@
 //! A bucket as a trait. `ottla-storage-objects` has the clients.
 
-use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::SortedSet;
 use thiserror::Error;
 
 use crate::key_pages::{KeyPage, MoreKeys};
@@ -30,7 +29,7 @@ pub enum ObjectError {
     Failed(Arc<str>),
     /// A deletion has left the objects with these keys. The others are gone.
     #[error("{why}")]
-    Undeleted { keys: SortedSet<String>, why: Arc<str> },
+    Undeleted { keys: BTreeSet<String>, why: Arc<str> },
     /// An encrypted object is not what was stored. `remains` are the requested bytes, with random ones in place of the damage.
     #[error("the object {key} in the bucket is damaged")]
     Damaged { key: String, remains: Bytes },

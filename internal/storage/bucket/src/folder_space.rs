@@ -7,12 +7,14 @@ use std::{
 };
 
 use ottla_health::disk::is_short;
-use ottla_lean::task::spawn_blocking;
 use ottla_storage::{
     Disk, bucket_folder,
     conditions::{Case, Cause, Conditions, Severity},
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
 use crate::{bucket::Bucket, claims::shares_file_system};
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use ottla_lean::task::block_thread_on;
+use ottla_budget::block_thread_on;
 use ottla_storage::{NOTE_SETTING, Storage, StoredSettings, note_owner};
 use ottla_storage_local::{LocalStorage, STATE_FILE, StateError};
 use ottla_storage_state::ReadOnlyStateDb;

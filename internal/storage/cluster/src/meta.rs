@@ -1,10 +1,9 @@
 //! The database as a trait: the rows of brokers, shards, logs and objects.
 
-use std::{convert::Infallible, fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Marker, Offset, ProducerInstance, TimestampMs};
 use ottla_storage::{
     Admission, BoxFuture, ClusterCall, Node, PendingOffsets, SHARDS, Shard, StateStoreError, Versions,
@@ -420,7 +419,7 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
 
     /// Sends a parcel to each of these incarnations that is a member. A parcel may be lost, but never overtakes one whose
     /// sending had ended.
-    async fn send_parcels(&self, parcels: SortedMap<IncarnationId, Vec<u8>>) -> Result<(), Lost>;
+    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost>;
 
     /// Waits for parcels. Dropping the future may lose some.
     async fn receive_parcels(&self) -> Result<Vec<Parcel>, Lost>;

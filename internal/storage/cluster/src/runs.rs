@@ -2,8 +2,6 @@
 
 use std::cmp::Reverse;
 
-use ottla_lean::LeanSort;
-
 use crate::{format::Run, meta::ObjectRow, objects::ObjectId};
 
 /// The memory for a run in the index, with space for its list to grow.
@@ -37,6 +35,6 @@ pub(crate) struct Spot {
 /// Sorts the runs that the directories list for one log, and removes those that a merged run contains. Their objects remain
 /// while they have other runs of the shard.
 pub(crate) fn remove_replaced(runs: &mut Vec<Placed>) {
-    runs.lean_sort_by_key(|placed| (placed.run.base, Reverse(placed.run.next), Reverse(placed.level)));
+    runs.sort_by_key(|placed| (placed.run.base, Reverse(placed.run.next), Reverse(placed.level)));
     runs.dedup_by(|later, kept| later.run.next <= kept.run.next);
 }

@@ -4,7 +4,6 @@ use std::{fmt, io, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ottla_budget::RecordWorkers;
-use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster, DataDir,
@@ -38,7 +37,6 @@ pub struct ClusterStorage {
 
 impl ClusterStorage {
     /// Joins the cluster, and waits a moment for this broker's shards.
-    #[boxed]
     pub async fn open(
         environment: Environment,
         stores: Box<dyn StateStores>,

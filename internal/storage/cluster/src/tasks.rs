@@ -6,9 +6,8 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use ottla_lean::task::JoinHandle;
 use ottla_storage::{FaultHandler, panic_message};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinHandle};
 
 use crate::options::Spawn;
 
@@ -46,7 +45,7 @@ pub(crate) fn inherit<W: Future>(work: W) -> impl Future<Output = W::Output> {
 
 /// Starts such work on this thread.
 pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    ottla_lean::task::spawn(inherit(work))
+    tokio::spawn(inherit(work))
 }
 
 async fn report_panic<T>(faults: Option<FaultHandler>, work: impl Future<Output = T>) -> T {
@@ -67,7 +66,7 @@ mod tests {
         let reasons = Arc::new(Mutex::new(Vec::new()));
         let noted = reasons.clone();
         let tasks = Tasks {
-            spawn: Arc::new(|task| drop(ottla_lean::task::spawn(task))),
+            spawn: Arc::new(|task| drop(tokio::spawn(task))),
             faults: Arc::new(move |why| noted.lock().push(why.to_owned())),
         };
         assert_eq!(tasks.run::<(), _>(async { panic!("first") }).await, None);

@@ -5,7 +5,6 @@ use std::{env, net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use ottla_conformance as conformance;
-use ottla_lean::task::spawn;
 use ottla_storage::{Node, SystemClock, SystemRandom};
 use ottla_storage_cluster::{
     ClusterStorage, Environment, Options, Postgres, S3Options, check, examine_bucket,
@@ -122,7 +121,7 @@ async fn a_broker_finds_its_records_again() {
                 objects: objects.clone(),
                 clock: Arc::new(SystemClock::new()),
                 random: Arc::new(SystemRandom::open().unwrap()),
-                spawn: Arc::new(|task| drop(spawn(task))),
+                spawn: Arc::new(|task| drop(tokio::spawn(task))),
                 faults: Arc::new(|fault| panic!("{fault}")),
             };
             let options = Options {

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::task::spawn;
 use ottla_storage_cluster::{S3Options, open_bucket};
 use ottla_testing_internal::within;
 use parking_lot::Mutex;
@@ -64,9 +63,9 @@ async fn check(scheme: &str, names: &[&str]) {
     std::fs::write(&file, "test").unwrap();
     let issuer = Arc::new(Mutex::new(Issuer::Gives("old-token")));
     let current = issuer.clone();
-    spawn(async move {
+    tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            spawn(answer(client, *current.lock()));
+            tokio::spawn(answer(client, *current.lock()));
         }
     });
     let endpoints =

@@ -14,12 +14,12 @@
 //! needs no disk space.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
-use ottla_lean::SortedSet;
 use ottla_storage::{Access, Disk, FileKind};
 
 use crate::{disk::unless_missing, file_names::STATE_FILE};
@@ -158,12 +158,12 @@ pub fn kept_dir(disk: &dyn Disk, root: &Path) -> Result<PathBuf, Failure> {
 /// all other files one by one.
 struct NewFiles {
     /// The directories of these files. Each comes after the one that contains it.
-    dirs: SortedSet<PathBuf>,
+    dirs: BTreeSet<PathBuf>,
     files: Vec<PathBuf>,
 }
 
 fn new_files(disk: &dyn Disk, new: &Path) -> Result<NewFiles, Failure> {
-    let (mut dirs, mut files) = (SortedSet::from([PathBuf::new()]), Vec::new());
+    let (mut dirs, mut files) = (BTreeSet::from([PathBuf::new()]), Vec::new());
     for name in names(disk, new)? {
         if name != Path::new("logs") {
             files.push(name);

@@ -7,7 +7,6 @@
 
 use std::{env, fs, sync::Arc, time::Duration};
 
-use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     Clock, GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, OffsetKey, OffsetRow, OffsetStore,
@@ -105,7 +104,7 @@ impl Bench {
         }
         let mut latencies = tasks.join_all().await.concat();
         let (took, cpu) = (self.clock.monotonic() - start, cpu_time() - cpu);
-        latencies.lean_sort();
+        latencies.sort();
         let count = latencies.len();
         let (p50, p99) = (latencies[count / 2], latencies[count * 99 / 100]);
         println!(

@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::BytesMut;
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{BLOCK, Disk, LogSettings};
 use ottla_storage_files::{
@@ -29,7 +28,7 @@ fn golden(part: &str) -> PathBuf {
 fn files(part: &str) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> =
         fs::read_dir(golden(part)).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.lean_sort();
+    paths.sort();
     paths
 }
 

@@ -6,7 +6,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_lean::LeanSort;
 use ottla_storage::{LogSettings, Random, SeededRandom, Storage};
 use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::inspect::{Impact, InspectError, Problem, Summary, check, dump};
@@ -30,7 +29,7 @@ fn dumped(path: &Path) -> String {
 
 fn newest(dir: &Path) -> PathBuf {
     let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.lean_sort();
+    paths.sort();
     paths.pop().unwrap()
 }
 

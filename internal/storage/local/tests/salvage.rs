@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, fs, io::IoSlice, path::Path};
 
-use ottla_lean::SortedMap;
 use ottla_records::{
     LeaderEpoch, LogId, Offset, Outcome, PartitionIndex, ProducerId, ProducerInstance, TimestampMs, TopicId,
 };
@@ -33,7 +32,7 @@ const SCHEMA_ID: i32 = 2_000_000_000;
 struct Rows {
     topics: Vec<TopicRow>,
     cluster_id: Option<String>,
-    offsets: SortedMap<String, Offset>,
+    offsets: BTreeMap<String, Offset>,
     security: SecurityRows,
     schema: Option<String>,
 }
@@ -45,7 +44,7 @@ impl Rows {
 
     fn of(db: &ReadOnlyStateDb) -> Self {
         assert_eq!(db.problems(), []);
-        let (contents, mut group, mut offsets) = (db.contents().unwrap(), String::new(), SortedMap::new());
+        let (contents, mut group, mut offsets) = (db.contents().unwrap(), String::new(), BTreeMap::new());
         db.groups::<StateError>(|part| {
             match part {
                 GroupPart::Group(id, _) => group = id.into(),

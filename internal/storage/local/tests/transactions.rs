@@ -2,10 +2,9 @@
 
 use crate::fixture;
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
 use ottla_conformance as conformance;
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, LogId, Marker, NewRecord, Offset, Outcome, ProducerId,
     ProducerInstance, Sequence, TimestampMs,
@@ -22,7 +21,7 @@ use crate::harness::Store;
 #[derive(Default)]
 struct Model {
     sequences: [i32; 4],
-    open: SortedMap<i64, Offset>,
+    open: BTreeMap<i64, Offset>,
     /// First offset, producer, and offset of the marker.
     aborted: Vec<(Offset, ProducerId, Offset)>,
 }
@@ -73,7 +72,7 @@ impl Model {
             let mut expected = Vec::from_iter(
                 self.aborted.iter().filter(|it| it.2 >= at && it.0 < end).map(|it| (it.0, it.1)),
             );
-            expected.lean_sort();
+            expected.sort();
             assert!(expected.len() <= max.max(4));
             assert_eq!(search.into_found(), expected, "{at}..{end}");
             let read = conformance::read(log.clone(), ReadRequest { end, ..ReadRequest::new(at, 1 << 20) })

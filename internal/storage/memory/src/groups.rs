@@ -7,14 +7,13 @@ mod queues;
 mod transactions;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     future::ready,
     ops::Bound,
     sync::Arc,
 };
 
 use async_trait::async_trait;
-use ottla_lean::SortedMap;
 use ottla_records::TopicId;
 use ottla_storage::{
     BoxFuture, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupRow, GroupStore,
@@ -74,13 +73,13 @@ impl MemoryGroups {
 
 /// The groups by id. A group without a row and without offsets is removed.
 #[derive(Debug, Default)]
-struct Groups(SortedMap<Arc<str>, Group>);
+struct Groups(BTreeMap<Arc<str>, Group>);
 
 #[derive(Debug, Default)]
 struct Group {
     row: Option<GroupRow>,
-    members: SortedMap<Arc<str>, MemberRow>,
-    offsets: SortedMap<OffsetKey, OffsetRow>,
+    members: BTreeMap<Arc<str>, MemberRow>,
+    offsets: BTreeMap<OffsetKey, OffsetRow>,
     /// The offsets of open transactions with their ids, in the order of their arrival.
     pending: Vec<(Arc<str>, OffsetRow)>,
 }
@@ -230,7 +229,7 @@ impl Groups {
     fn topics(&self, group: Option<&str>) -> Vec<OffsetTopic> {
         let all = self.0.iter().filter(|(id, _)| group.is_none_or(|group| &***id == group));
         let rows = all.flat_map(|(_, group)| group.offsets.values());
-        let topics: SortedMap<TopicId, OffsetTopic> = rows
+        let topics: BTreeMap<TopicId, OffsetTopic> = rows
             .map(|row| (row.key.topic, OffsetTopic { id: row.key.topic, name: row.topic_name.clone() }))
             .collect();
         topics.into_values().collect()

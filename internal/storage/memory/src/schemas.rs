@@ -1,9 +1,8 @@
 //! The rows of the schema registry in memory.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use ottla_lean::SortedMap;
 use ottla_storage::{SchemaChange, SchemaKey, SchemaRow, SchemaStore, StateStoreError};
 use parking_lot::Mutex;
 
@@ -13,8 +12,8 @@ pub struct MemorySchemas(Arc<Mutex<Rows>>);
 
 #[derive(Clone, Debug, Default)]
 struct Rows {
-    by_revision: SortedMap<u64, SchemaChange>,
-    revisions: SortedMap<SchemaKey, u64>,
+    by_revision: BTreeMap<u64, SchemaChange>,
+    revisions: BTreeMap<SchemaKey, u64>,
     failure: Option<StateStoreError>,
 }
 

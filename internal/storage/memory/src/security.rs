@@ -1,9 +1,11 @@
 //! Users, permissions and quotas in memory.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use async_trait::async_trait;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_storage::{
     AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore,
     StateStoreError, UserRow,
@@ -16,11 +18,11 @@ pub struct MemorySecurity(Arc<Mutex<Rows>>);
 
 #[derive(Debug, Default)]
 struct Rows {
-    users: SortedMap<String, Vec<UserRow>>,
+    users: BTreeMap<String, Vec<UserRow>>,
     decoy_secret: Option<Vec<u8>>,
     mark: Option<AccessMark>,
-    acls: SortedSet<AclRow>,
-    quotas: SortedMap<(QuotaEntity, String), f64>,
+    acls: BTreeSet<AclRow>,
+    quotas: BTreeMap<(QuotaEntity, String), f64>,
 }
 
 #[async_trait]

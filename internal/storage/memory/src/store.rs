@@ -4,10 +4,15 @@
 #[cfg(test)]
 mod tests;
 
-use std::{any::Any, collections::HashMap, fmt, io, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    collections::{BTreeMap, HashMap},
+    fmt, io,
+    sync::Arc,
+    time::Duration,
+};
 
 use async_trait::async_trait;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchMut, LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, CleanerPace, DataDir, Delivery, DeliveryReceiver, GroupStore, Log,
@@ -179,8 +184,8 @@ impl MemoryStorage {
 
 impl StoreState {
     fn commit(&mut self, epoch: LeaderEpoch) {
-        let mut deliveries: SortedMap<usize, Delivery> = SortedMap::new();
-        let mut written: SortedMap<LogId, Arc<MemoryLog>> = SortedMap::new();
+        let mut deliveries: BTreeMap<usize, Delivery> = BTreeMap::new();
+        let mut written: BTreeMap<LogId, Arc<MemoryLog>> = BTreeMap::new();
         for Waiting { appender, log, batch, ticket } in self.waiting.drain(..) {
             self.appends += 1;
             let answer = log.append(&batch, epoch, TimestampMs(self.appends));
@@ -200,7 +205,7 @@ impl StoreState {
         self.deliver(deliveries);
     }
 
-    fn tell_watchers(&self, log: &MemoryLog, deliveries: &mut SortedMap<usize, Delivery>) {
+    fn tell_watchers(&self, log: &MemoryLog, deliveries: &mut BTreeMap<usize, Delivery>) {
         let watchers = log.watchers();
         for appender in (0..self.appenders.len()).filter(|appender| watchers & 1 << (appender % 64) != 0) {
             deliveries.entry(appender).or_default().advanced.push(log.id());
@@ -208,14 +213,14 @@ impl StoreState {
     }
 
     fn fail(&mut self, error: &AppendError) {
-        let mut deliveries: SortedMap<usize, Delivery> = SortedMap::new();
+        let mut deliveries: BTreeMap<usize, Delivery> = BTreeMap::new();
         for Waiting { appender, ticket, .. } in self.waiting.drain(..) {
             deliveries.entry(appender).or_default().answers.push((ticket, Err(error.clone())));
         }
         self.deliver(deliveries);
     }
 
-    fn deliver(&self, deliveries: SortedMap<usize, Delivery>) {
+    fn deliver(&self, deliveries: BTreeMap<usize, Delivery>) {
         for (appender, delivery) in deliveries {
             if let Some(thread) = self.appenders.get(appender) {
                 // The thread may have ended.
@@ -290,7 +295,7 @@ impl Storage for MemoryStorage {
         log.delete();
         let mut state = self.shared.state.lock();
         state.logs.remove(&log.id());
-        let mut deliveries = SortedMap::new();
+        let mut deliveries = BTreeMap::new();
         state.tell_watchers(&log, &mut deliveries);
         state.deliver(deliveries);
         drop(state);

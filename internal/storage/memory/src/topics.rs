@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     CreateTopicError, NewTopic, ORDER_VIEW, ProducerIdBlock, Shard, StateStoreError, TopicRow, TopicState,
@@ -22,7 +21,7 @@ pub struct MemoryTopics {
 
 #[derive(Debug, Default)]
 struct TopicsState {
-    topics: SortedMap<TopicId, TopicRow>,
+    topics: BTreeMap<TopicId, TopicRow>,
     /// The highest log id that was ever assigned.
     last_log_id: u64,
     /// The broker that owns each shard. Without owners, new logs get consecutive ids.

@@ -4,7 +4,7 @@
 //! folder is mounted. Without it, no upload fills the disk below the mount point, and no read reports a lost object.
 
 use std::{
-    collections::BinaryHeap,
+    collections::{BTreeSet, BinaryHeap},
     fs::{self, DirBuilder, File, OpenOptions},
     hash::{BuildHasher, RandomState},
     io::{self, ErrorKind, Write},
@@ -16,9 +16,8 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::{SortedSet, task::spawn_blocking};
 use ottla_storage::{Creation, ObjectError, Objects, Revision};
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::limits::{PAGE, REVISION_BYTES_MAX};
 
@@ -166,7 +165,7 @@ impl Root {
     }
 
     fn delete(&self, keys: &[String]) -> io::Result<()> {
-        let (mut result, mut dirs) = (Ok(()), SortedSet::default());
+        let (mut result, mut dirs) = (Ok(()), BTreeSet::default());
         for key in keys {
             result = result.and(if_found(fs::remove_file(self.path(key)?)).map(drop));
             dirs.insert(key.rsplit_once('/').map_or("", |(dir, _)| dir));

@@ -1,6 +1,7 @@
 //! The bucket, as one host reaches it.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     future::pending,
     ops::{Bound, Range},
     time::Duration,
@@ -8,7 +9,6 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::crc::crc32c_append;
 use ottla_storage::Random;
 use ottla_storage_cluster::objects::{ObjectError, Objects, Revision};
@@ -48,7 +48,7 @@ impl SimHost {
 
     async fn call_bucket<T: Send + 'static>(
         &self,
-        call: impl Fn(&mut SortedMap<String, Bytes>) -> T + Send + 'static,
+        call: impl Fn(&mut BTreeMap<String, Bytes>) -> T + Send + 'static,
     ) -> Result<T, ObjectError> {
         let failed = || ObjectError::Failed("503 Service Unavailable".into());
         let objects = self.cluster.objects.clone();
@@ -159,7 +159,7 @@ impl Objects for SimHost {
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
-        let (kept, keys): (SortedSet<_>, _) = keys.into_iter().partition(|key| self.is_protected(key));
+        let (kept, keys): (BTreeSet<_>, _) = keys.into_iter().partition(|key| self.is_protected(key));
         self.call_bucket(move |objects| keys.iter().for_each(|key| drop(objects.remove(key)))).await?;
         if kept.is_empty() { Ok(()) } else { Err(ObjectError::Undeleted { keys: kept, why: DENIED.into() }) }
     }

@@ -21,10 +21,9 @@ mod session;
 mod stores;
 mod tables;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_storage::SeededRandom;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -41,7 +40,7 @@ pub use self::{
 #[derive(Clone, Debug)]
 pub struct SimCluster {
     tables: Arc<Mutex<Tables>>,
-    objects: Arc<Mutex<SortedMap<String, Bytes>>>,
+    objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
     chance: Arc<Chance>,
     began: Instant,
     /// Stands for the host in the brokers' URL.

@@ -3,6 +3,7 @@
 //! Calls that overlap may take effect in any order, which is less than Postgres promises.
 
 use std::{
+    collections::BTreeMap,
     future::{pending, ready},
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -10,7 +11,6 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::{Erased, SortedMap, boxed};
 use ottla_records::{LeaderEpoch, LogId, ProducerInstance};
 use ottla_storage::{
     Admission, BoxFuture, ClusterCall, Node, PendingOffsets, Shard, TransactionChange, TransactionStore,
@@ -41,9 +41,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 const STUCK_PAUSE: Duration = Duration::from_millis(50);
 /// How much too early [`Flaw::EarlyAnswer`] answers.
 const EARLINESS: Duration = Duration::from_millis(300);
-
-/// A database call. The type of its result is erased.
-type Call = Box<dyn FnOnce(&mut Tables) -> Result<Erased, Lost> + Send>;
 
 #[derive(Debug)]
 struct Session {
@@ -124,11 +121,6 @@ impl Session {
         &self,
         call: impl FnOnce(&mut Tables) -> Result<T, Lost> + Send + 'static,
     ) -> Result<T, Lost> {
-        self.call_erased(Box::new(|tables| call(tables).map(Erased::new))).await.map(Erased::take)
-    }
-
-    #[boxed]
-    async fn call_erased(&self, call: Call) -> Result<Erased, Lost> {
         let apply = self.statement(call);
         let answer = async {
             let chance = &self.host.cluster.chance;
@@ -242,7 +234,7 @@ impl Meta for Session {
         self.host.spawn_unless(task, |state| state.is_frozen);
     }
 
-    async fn send_parcels(&self, parcels: SortedMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
+    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
         self.write_without_standby(|tables, incarnation| tables.send_parcels(incarnation, parcels)).await
     }
 

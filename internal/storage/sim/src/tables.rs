@@ -1,9 +1,13 @@
 //! The rows of `schema.sql`. Each method does what the statements of the same name do in Postgres.
 
-use std::{ops::Bound, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LeaderEpoch, LogId, Marker, Offset, Outcome, PartitionIndex, ProducerInstance, TopicId};
 use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, TransactionRow, Versions};
 use ottla_storage_cluster::{
@@ -67,14 +71,14 @@ pub(crate) struct Tables {
     pub(crate) is_read_only: bool,
     pub(crate) lacks_standby: bool,
     /// The connections that the server knows.
-    pub(crate) connections: SortedMap<IncarnationId, Arc<Connections>>,
+    pub(crate) connections: BTreeMap<IncarnationId, Arc<Connections>>,
     /// The size of all parcels so far.
     pub(crate) call_bytes: usize,
     pub(crate) work: DatabaseWork,
     plan: StoredPlan,
-    pub(crate) traffic: SortedMap<IncarnationId, Bytes>,
+    pub(crate) traffic: BTreeMap<IncarnationId, Bytes>,
     pub(crate) bucket_token: Option<(String, bool)>,
-    pub(crate) facts: SortedMap<Fact, String>,
+    pub(crate) facts: BTreeMap<Fact, String>,
     /// The number of the server. It differs in a dump.
     pub(crate) system: u64,
     /// It differs in a backup.
@@ -84,29 +88,29 @@ pub(crate) struct Tables {
     pub(crate) noted_location: Option<u64>,
     pub(crate) noted_loss: Option<(Instant, String)>,
     pub(crate) versions: Versions,
-    pub(crate) incarnations: SortedMap<IncarnationId, IncarnationRow>,
-    brokers: SortedMap<i32, BrokerRow>,
+    pub(crate) incarnations: BTreeMap<IncarnationId, IncarnationRow>,
+    brokers: BTreeMap<i32, BrokerRow>,
     /// Empty until the first broker joins.
     shards: Vec<(Option<IncarnationId>, LeaderEpoch)>,
-    logs: SortedMap<LogId, (OffsetKey, LogRow)>,
-    pub(crate) objects: SortedMap<ObjectId, ObjectRow>,
+    logs: BTreeMap<LogId, (OffsetKey, LogRow)>,
+    pub(crate) objects: BTreeMap<ObjectId, ObjectRow>,
     /// Objects with unreadable directories, each with the last log that it may have.
-    pub(crate) unreadable: SortedMap<ObjectId, LogId>,
-    pub(crate) segments: SortedMap<(LogId, Offset), SegmentRow>,
+    pub(crate) unreadable: BTreeMap<ObjectId, LogId>,
+    pub(crate) segments: BTreeMap<(LogId, Offset), SegmentRow>,
     /// The confirmed damage, by the index of its shard.
-    pub(crate) findings: SortedMap<usize, String>,
-    pub(crate) dead: SortedMap<ObjectId, Instant>,
-    pub(crate) transactions: SortedMap<Arc<str>, (TransactionRow, SortedSet<OffsetKey>)>,
-    markers: SortedMap<i64, (Arc<str>, MarkerRow)>,
+    pub(crate) findings: BTreeMap<usize, String>,
+    pub(crate) dead: BTreeMap<ObjectId, Instant>,
+    pub(crate) transactions: BTreeMap<Arc<str>, (TransactionRow, BTreeSet<OffsetKey>)>,
+    markers: BTreeMap<i64, (Arc<str>, MarkerRow)>,
     last_marker: i64,
     /// The written markers that [`Flaw::MarkerTwice`] brings back.
     written_markers: Vec<(Arc<str>, MarkerRow)>,
     pub(crate) topics: MemoryTopics,
     pub(crate) spreads_partitions: bool,
     /// The version of topics at which the settings of a topic changed last.
-    pub(crate) settings_changed: SortedMap<TopicId, u64>,
+    pub(crate) settings_changed: BTreeMap<TopicId, u64>,
     /// The log of each ordered topic's view.
-    pub(crate) order_views: SortedMap<TopicId, LogId>,
+    pub(crate) order_views: BTreeMap<TopicId, LogId>,
     pub(crate) groups: MemoryGroups,
     pub(crate) settings: MemorySettings,
     pub(crate) security: MemorySecurity,
@@ -192,7 +196,7 @@ impl Tables {
             .for_each(|row| row.heartbeat += 1);
     }
 
-    pub(crate) fn send_parcels(&mut self, sender: IncarnationId, parcels: SortedMap<IncarnationId, Vec<u8>>) {
+    pub(crate) fn send_parcels(&mut self, sender: IncarnationId, parcels: BTreeMap<IncarnationId, Vec<u8>>) {
         let node_of = |id| self.brokers.values().find(|row| row.incarnation == id).map(|row| row.node.id);
         let Some(node) = node_of(sender) else { return };
         for (receiver, bytes) in parcels {
@@ -322,7 +326,7 @@ impl Tables {
     pub(crate) fn segments_by_object(&self, shards: ShardSet, after: ObjectId) -> Vec<SegmentRow> {
         let later = self.segments.values().filter(|row| row.object > after && shards.has_log(row.log));
         let mut rows = Vec::from_iter(later.copied());
-        rows.lean_sort_by_key(|row| row.object);
+        rows.sort_by_key(|row| row.object);
         rows.truncate(PAGE);
         rows
     }
@@ -428,7 +432,7 @@ impl Tables {
                 since.elapsed() >= 2 * HOLD || self.incarnations.get(&id.incarnation).is_some_and(is_newer)
             });
         }
-        dead.lean_sort_by_key(|(_, since)| **since);
+        dead.sort_by_key(|(_, since)| **since);
         dead.into_iter().skip(skip).take(PAGE).map(|(object, _)| *object).collect()
     }
 

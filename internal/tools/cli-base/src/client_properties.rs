@@ -1,6 +1,6 @@
 //! The client properties that the user has given.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
 
 /// A setting with its value.
 pub type Pair = (String, String);
@@ -19,7 +19,7 @@ pub fn setting_name(text: &str) -> Result<String, &'static str> {
 #[derive(Clone, Debug)]
 pub(crate) struct ClientProperties {
     /// One for each source. Later sources win.
-    pub(crate) layers: Vec<SortedMap<String, String>>,
+    pub(crate) layers: Vec<BTreeMap<String, String>>,
 }
 
 impl ClientProperties {

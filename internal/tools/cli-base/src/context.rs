@@ -1,9 +1,8 @@
 //! The options that all commands have, and the cluster and output that they select.
 
-use std::{cell::Cell, env, path::PathBuf, sync::Arc, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
-use ottla_lean::{SortedMap, boxed};
 use ottla_text::jaas::{self, JAAS};
 use tokio::net::TcpStream;
 
@@ -125,7 +124,7 @@ impl Context {
             Vec::from_iter(options.timeout.map(|it| (TIMEOUT.to_owned(), it.as_millis().to_string()))),
         ];
         let layers =
-            Vec::from(layers.map(|layer| layer.into_iter().map(plain_property).collect::<SortedMap<_, _>>()));
+            Vec::from(layers.map(|layer| layer.into_iter().map(plain_property).collect::<BTreeMap<_, _>>()));
         let addresses = layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get(BROKER_LIST)));
         let seeds = seeds(addresses.map_or("localhost", String::as_str));
         let (format, cluster_flags) = (options.output, options.cluster_flags());
@@ -167,7 +166,7 @@ impl Context {
 
     /// All properties that the user gave, with the addresses first.
     pub fn properties(&self) -> Vec<Pair> {
-        let mut all = SortedMap::from_iter(self.given.layers.iter().flat_map(SortedMap::clone));
+        let mut all = BTreeMap::from_iter(self.given.layers.iter().flat_map(BTreeMap::clone));
         all.retain(|name, _| name != BOOTSTRAP && name != BROKER_LIST);
         [(BOOTSTRAP.to_owned(), self.seeds.join(","))].into_iter().chain(all).collect()
     }
@@ -229,7 +228,6 @@ impl Context {
 
     /// Like [`Context::client`], and waits for a broker. It fails early if nothing listens, unless the user has set a
     /// time limit.
-    #[boxed(?Send)]
     pub async fn connect(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
         let kafka = self.client(defaults, flags)?;
         tokio::select! {

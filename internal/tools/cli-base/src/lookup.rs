@@ -7,7 +7,6 @@ use ottla_client::{
     admin::{ConfigResource, TopicDescription},
     consumer::StartAt,
 };
-use ottla_lean::{LeanSort, boxed};
 
 use crate::failure::{Exit, Failure, Result};
 
@@ -31,7 +30,6 @@ pub async fn auto_create(kafka: &Kafka, names: &[String]) -> Result {
 }
 
 /// Describes topics, each once. Fails if one of them is missing.
-#[boxed(?Send)]
 pub async fn topics(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescription>> {
     let mut topics = Vec::new();
     for (name, topic) in admin.describe_topics(distinct(names)).await? {
@@ -44,13 +42,11 @@ pub async fn topics(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescript
 }
 
 /// Describes one topic.
-#[boxed(?Send)]
 pub async fn topic(admin: &Admin, name: &str) -> Result<TopicDescription> {
     Ok(topics(admin, &[name.to_owned()]).await?.remove(0))
 }
 
 /// Gives the brokers up to five seconds to hear of new partitions, so that the next command finds them.
-#[boxed(?Send)]
 pub async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize) {
     let is_missing = |(_, topic): &(_, Result<TopicDescription, ottla_client::Error>)| match topic {
         Ok(topic) => topic.partitions.len() < partitions,
@@ -77,7 +73,6 @@ pub const LETTER_SOURCES: &str = "errors.deadletterqueue.source.topics";
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// The name of a topic's view, if the topic is ordered.
-#[boxed(?Send)]
 pub async fn view(admin: &Admin, name: &str) -> Result<Option<String>> {
     match admin.describe_named_configs([ConfigResource::topic(name)], &[ORDER_VIEW]).await?.remove(0).1 {
         Ok(settings) => Ok(settings.get(ORDER_VIEW).and_then(|it| it.value.clone())),
@@ -94,13 +89,12 @@ pub fn partitions(topic: &TopicDescription, chosen: &[i32]) -> Result<Vec<Partit
         return Err(failure.hint(format!("Its partitions are 0 to {}.", all.len().saturating_sub(1))));
     }
     let mut numbers = if chosen.is_empty() { all } else { chosen.to_vec() };
-    numbers.lean_sort();
+    numbers.sort();
     numbers.dedup();
     Ok(numbers.into_iter().map(|number| (name.clone(), number)).collect())
 }
 
 /// Converts an error about a topic. If the topic is missing, the failure suggests a similar one.
-#[boxed(?Send)]
 pub async fn topic_failure(admin: &Admin, name: &str, error: ottla_client::Error) -> Failure {
     if error.kind() != ErrorKind::UnknownTopic {
         return error.into();
@@ -115,7 +109,6 @@ pub async fn topic_failure(admin: &Admin, name: &str, error: ottla_client::Error
 }
 
 /// The topics that a share group has begun, sorted. There are none if the group does not exist.
-#[boxed(?Send)]
 pub async fn queue_topics(admin: &Admin, queue: &str) -> Result<Vec<String>> {
     let offsets = match admin.describe_groups([queue]).await?.remove(0).1 {
         Ok(group) if !group.is_share_group() => {
@@ -131,7 +124,6 @@ pub async fn queue_topics(admin: &Admin, queue: &str) -> Result<Vec<String>> {
 }
 
 /// The same, but it fails if there are none.
-#[boxed(?Send)]
 pub async fn queue(admin: &Admin, name: &str) -> Result<Vec<String>> {
     let topics = queue_topics(admin, name).await?;
     if !topics.is_empty() {

@@ -3,13 +3,13 @@
 //! The properties are those of Java and librdkafka. Errors repeat no secret, no token and no provider's URL.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use ottla_client::config::{CallbackError, Sasl, Token, Unavailable};
-use ottla_lean::SortedMap;
 use ottla_outbound::{HttpClient, read_file, trusted_certificates};
 use ottla_text::jaas::{self, JAAS};
 use serde_json::Value;
@@ -54,7 +54,7 @@ pub(crate) fn login(properties: &ClientProperties) -> Result<Option<Sasl>> {
         return Ok(None);
     }
     let options = jaas::lenient_options(properties.property(JAAS).unwrap_or_default())
-        .map(SortedMap::from_iter)
+        .map(BTreeMap::from_iter)
         .ok_or_else(|| Failure::usage(format!("{JAAS} has a quote that is not closed")))?;
     let shared = Arc::new((Source::of(properties, &options)?, extensions(properties, &options)?));
     Ok(Some(Sasl::oauth_bearer(move || {
@@ -105,7 +105,7 @@ enum Source {
 }
 
 impl Source {
-    fn of(properties: &ClientProperties, options: &SortedMap<String, String>) -> Result<Self> {
+    fn of(properties: &ClientProperties, options: &BTreeMap<String, String>) -> Result<Self> {
         let url = properties.property(URL).unwrap_or_default().trim();
         let option = |name: &str| options.get(name).map(String::as_str);
         let given = |names: &[&str], name: &str| {
@@ -186,7 +186,7 @@ fn issued(status: u16, body: &[u8]) -> Result<Token, String> {
 
 fn extensions(
     properties: &ClientProperties,
-    options: &SortedMap<String, String>,
+    options: &BTreeMap<String, String>,
 ) -> Result<Vec<(String, String)>> {
     let of_java = options
         .iter()

@@ -1,11 +1,12 @@
 //! Finds the open transactions of partitions, and which of them hang: no coordinator will ever end those.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_client::{
     Admin, Error,
     admin::{AclFilter, OffsetSpec, ProducerDescription, TransactionDescription},
     config::IsolationLevel,
 };
-use ottla_lean::{SortedMap, SortedSet, boxed};
 use serde_json::json;
 
 use crate::{failure::Result, lookup::Partition, operator};
@@ -34,7 +35,6 @@ pub enum Owner {
 }
 
 /// The transactions that stay open during this call. Fails unless all leaders and coordinators answer.
-#[boxed(?Send)]
 pub async fn find(admin: &Admin, partitions: &[Partition]) -> Result<Vec<OpenTransaction>> {
     let partitions = Vec::from_iter(held_back(admin, partitions).await?.into_iter().map(|it| it.0));
     let before = in_partitions(admin, &partitions).await?;
@@ -46,13 +46,13 @@ pub async fn find(admin: &Admin, partitions: &[Partition]) -> Result<Vec<OpenTra
         return Err(error.into());
     }
     list.transactions.retain(|listed| before.values().any(|producer| producer.id == listed.producer_id));
-    let mut owners = SortedMap::new();
+    let mut owners = BTreeMap::new();
     for (id, described) in admin.describe_transactions(list.transactions.iter().map(|it| &it.id)).await? {
         let described = described?;
         owners.insert(described.producer_id, (id, described));
     }
     let ownerless = before.iter().filter(|(_, producer)| !owners.contains_key(&producer.id));
-    let topics = SortedSet::from_iter(ownerless.map(|(((topic, _), _), _)| &**topic));
+    let topics = BTreeSet::from_iter(ownerless.map(|(((topic, _), _), _)| &**topic));
     let sees_all = topics.is_empty() || checks_no_permissions(admin).await;
     let hanging = if sees_all { None } else { ask_for_hanging(admin, &topics).await.ok() };
     // A transaction that has ended meanwhile would seem to hang.
@@ -97,8 +97,8 @@ async fn checks_no_permissions(admin: &Admin) -> bool {
 }
 
 /// The partitions and first offsets of the hanging transactions in these topics. Only Ottla's brokers tell them.
-async fn ask_for_hanging(admin: &Admin, topics: &SortedSet<&str>) -> Result<SortedSet<(Partition, i64)>> {
-    let mut hanging = SortedSet::new();
+async fn ask_for_hanging(admin: &Admin, topics: &BTreeSet<&str>) -> Result<BTreeSet<(Partition, i64)>> {
+    let mut hanging = BTreeSet::new();
     for broker in operator::brokers(admin).await? {
         for &topic in topics {
             let found: Vec<(i32, i64)> =
@@ -113,8 +113,8 @@ async fn ask_for_hanging(admin: &Admin, topics: &SortedSet<&str>) -> Result<Sort
 async fn in_partitions(
     admin: &Admin,
     partitions: &[Partition],
-) -> Result<SortedMap<(Partition, i64), ProducerDescription>, Error> {
-    let mut open = SortedMap::new();
+) -> Result<BTreeMap<(Partition, i64), ProducerDescription>, Error> {
+    let mut open = BTreeMap::new();
     for (topic, number, producers) in admin.describe_producers(partitions.iter().cloned()).await? {
         open.extend(
             producers?

@@ -11,7 +11,6 @@ use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, tz::TimeZone};
 use ottla_client::{Admin, admin::OffsetSpec};
 pub use ottla_health::gaps::Gaps;
 use ottla_health::gaps::SKIPPED_OFFSETS;
-use ottla_lean::SortedSet;
 use serde_json::json;
 
 use crate::{
@@ -119,7 +118,7 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
 /// does not exist, or whose leader does not answer.
 pub async fn bounds(admin: &Admin, partitions: &[Partition]) -> Result<Vec<Option<(i64, i64)>>> {
     // Asking for a partition without a leader would take the whole time limit.
-    let names: SortedSet<_> = partitions.iter().map(|(topic, _)| topic).collect();
+    let names: BTreeSet<_> = partitions.iter().map(|(topic, _)| topic).collect();
     let topics: Vec<_> =
         admin.describe_topics(names).await?.into_iter().filter_map(|(_, it)| it.ok()).collect();
     let mut led = HashSet::new();
@@ -128,7 +127,7 @@ pub async fn bounds(admin: &Admin, partitions: &[Partition]) -> Result<Vec<Optio
             topic.partitions.iter().filter(|it| it.leader.is_some()).map(|it| (&*topic.name, it.partition)),
         );
     }
-    let asked: SortedSet<_> =
+    let asked: BTreeSet<_> =
         partitions.iter().filter(|(topic, number)| led.contains(&(topic, *number))).collect();
     let list =
         |spec| admin.list_offsets(asked.iter().map(move |(topic, number)| (topic.clone(), *number, spec)));

@@ -12,7 +12,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_lean::LeanSort;
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -87,7 +86,7 @@ impl ProfileFile {
     pub fn names(&self) -> Result<Vec<String>> {
         let profiles = self.parse()?.into_iter().filter(|(_, value)| value.get_ref().is_table());
         let mut names = Vec::from_iter(profiles.map(|(name, _)| name.get_ref().to_string()));
-        names.lean_sort();
+        names.sort();
         Ok(names)
     }
 

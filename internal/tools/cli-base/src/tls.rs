@@ -3,12 +3,12 @@
 //! The client still reads the files, so a mirror or a gateway notices when they change.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::{Arc, Mutex},
 };
 
 use ottla_client::tls_extension::{Outcome, TlsExtension};
-use ottla_lean::SortedSet;
 use ottla_outbound::{Keystore, KeystoreError, Passwords, PemError, ServerVerifier};
 use rustls::{
     client::danger::ServerCertVerifier,
@@ -84,7 +84,7 @@ impl fmt::Debug for Stores {
 
 /// A command can have several clients, and each of them reads the keystore.
 fn warn_once(warning: &str) {
-    static SHOWN: Mutex<SortedSet<String>> = Mutex::new(SortedSet::new());
+    static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if SHOWN.lock().is_ok_and(|mut shown| shown.insert(warning.into())) {
         terminal::note(&format!("ottla: warning: {warning}"));
     }

@@ -1,6 +1,6 @@
 //! `ottla acl`: permissions.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ottla_cli_base::acl_warnings::{OLD_BROKERS, describe, flaw, is_for_network, never_matches};
@@ -8,7 +8,6 @@ use ottla_client::{
     Admin,
     admin::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType, ConfigResource},
 };
-use ottla_lean::SortedSet;
 use ottla_security::Flaw;
 
 use crate::{
@@ -122,7 +121,7 @@ pub async fn run(command: Command, context: &Context) -> Result {
 }
 
 /// The permissions that let a user produce to these topics, and consume them in these groups.
-pub(crate) fn for_program(user: &str, topic: Vec<String>, group: Vec<String>) -> Result<SortedSet<Acl>> {
+pub(crate) fn for_program(user: &str, topic: Vec<String>, group: Vec<String>) -> Result<BTreeSet<Acl>> {
     if let Some(name) = topic.iter().chain(&group).find(|it| it.ends_with('*') && *it != "*") {
         return Err(Failure::usage(format!(
             "{name} is not a pattern: * stands for all names only on its own"
@@ -239,7 +238,7 @@ impl Flags {
         self.prefixed && kind != AclResourceType::Cluster
     }
 
-    pub(crate) fn new_acls(&self) -> Result<SortedSet<Acl>> {
+    pub(crate) fn new_acls(&self) -> Result<BTreeSet<Acl>> {
         let missing = |what: &str| {
             Failure::usage(format!("name {what}"))
                 .hint("An example: ottla acl add --user shop --consumer --topic orders --group billing")
@@ -254,7 +253,7 @@ impl Flags {
                 Failure::usage(format!("{host:?} is invalid: {flaw}")).hint("Brokers do not look up names.")
             );
         }
-        let mut acls = SortedSet::new();
+        let mut acls = BTreeSet::new();
         for (kind, name) in resources {
             if name.ends_with('*') && (name != "*" || self.prefixed) {
                 return Err(Failure::usage(format!(
@@ -287,7 +286,7 @@ impl Flags {
         admin: &Admin,
         pattern: AclPattern,
         permission: Option<AclPermission>,
-    ) -> Result<SortedSet<Acl>> {
+    ) -> Result<BTreeSet<Acl>> {
         let any_resource = AclFilter {
             permission: self.deny.then_some(AclPermission::Deny).or(permission),
             pattern: self.prefixed.then_some(AclPattern::Prefixed),
@@ -302,7 +301,7 @@ impl Flags {
         if filters.is_empty() {
             filters.push(any_resource);
         }
-        let mut acls = SortedSet::new();
+        let mut acls = BTreeSet::new();
         for filter in filters {
             acls.extend(admin.describe_acls(filter).await?);
         }
@@ -346,8 +345,8 @@ fn kafkas_host(text: &str) -> String {
     }
 }
 
-pub fn warn_of_flaws(acls: &SortedSet<Acl>) {
-    for warning in SortedSet::from_iter(acls.iter().filter_map(never_matches)) {
+pub fn warn_of_flaws(acls: &BTreeSet<Acl>) {
+    for warning in BTreeSet::from_iter(acls.iter().filter_map(never_matches)) {
         note(&format!("Warning: {warning}."));
     }
     if acls.iter().any(is_for_network) {
@@ -355,7 +354,7 @@ pub fn warn_of_flaws(acls: &SortedSet<Acl>) {
     }
 }
 
-fn table(acls: &SortedSet<Acl>) -> Table {
+fn table(acls: &BTreeSet<Acl>) -> Table {
     let rows = acls.iter().map(|acl| {
         let permission = if acl.permission == AclPermission::Allow { "allow" } else { "deny" };
         let (operation, kind) = (operation_name(acl.operation), resource_name(acl.resource_type));

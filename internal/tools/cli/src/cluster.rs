@@ -1,9 +1,8 @@
 //! `ottla cluster`: the brokers, and the APIs that they support.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use ottla_client::{Admin, admin::TopicDescription};
-use ottla_lean::{LeanSort, SortedSet};
 
 use crate::{
     context::Context,
@@ -50,7 +49,7 @@ async fn describe(admin: &Admin, context: &Context) -> Result {
     let brokers = cluster.brokers.into_iter().map(|it| row![it.id, it.address, it.rack]);
     let brokers = Table::of(&["broker", "address", "rack"], brokers);
     let mut features = context.check(admin.describe_features().await).unwrap_or_default();
-    features.lean_sort_by(|one, other| one.name.cmp(&other.name));
+    features.sort_by(|one, other| one.name.cmp(&other.name));
     let features = Table::of(&["feature", "level"], features.into_iter().map(|it| row![it.name, it.level]));
     let row = row![cluster.cluster_id, cluster.controller, brokers, features];
     context.print(&Table::of(&["cluster", "controller", "brokers", "features"], [row]))
@@ -64,7 +63,7 @@ async fn api_versions(admin: &Admin, broker: Option<i32>, context: &Context) -> 
     };
     for (broker, apis) in described {
         let mut apis = context.check(apis).unwrap_or_default();
-        apis.lean_sort_by_key(|api| api.key);
+        apis.sort_by_key(|api| api.key);
         for api in apis {
             table.push(row![broker, api.key, api.name(), *api.versions.start(), *api.versions.end()]);
         }
@@ -74,7 +73,7 @@ async fn api_versions(admin: &Admin, broker: Option<i32>, context: &Context) -> 
 
 /// The size of each partition's largest replica. Empty for users who may not describe the cluster.
 pub async fn sizes(admin: &Admin, topics: &[TopicDescription]) -> HashMap<Partition, i64> {
-    let leaders: SortedSet<_> =
+    let leaders: BTreeSet<_> =
         topics.iter().flat_map(|it| &it.partitions).filter_map(|it| it.leader).collect();
     let brokers = admin.describe_log_dirs(leaders).await.unwrap_or_default();
     let mut sizes = HashMap::new();

@@ -5,7 +5,6 @@ use ottla_client::{
     admin::{ConfigChanges, ConfigEntry, ConfigResource, ConfigSource},
 };
 use ottla_health::retention::WAIT_FOR_GROUPS;
-use ottla_lean::LeanSort;
 
 use crate::{
     cluster,
@@ -203,7 +202,7 @@ async fn entries(admin: &Admin, resource: ConfigResource, names: &[String]) -> R
         let named = admin.describe_named_configs([resource], &unlisted).await?.remove(0).1?.entries;
         entries.extend(named.into_iter().filter(|it| unlisted.contains(&it.name.as_str())));
     }
-    entries.lean_sort_by(|one, other| one.name.cmp(&other.name));
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
 }
 

@@ -2,11 +2,14 @@
 //!
 //! A user may have the permission to make the change without the one to read these facts. They then count as unknown.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_client::{Admin, admin::OffsetSpec};
 use ottla_health::deletion::{Contents, Loss, Partition, Place, Plan};
-use ottla_lean::SortedSet;
 use tokio::time::timeout;
 
 use crate::{
@@ -135,7 +138,7 @@ async fn add_groups(admin: &Admin, plan: &mut Plan) -> Result {
             plan.lacks_groups = true;
             continue;
         };
-        for topic in SortedSet::from_iter(progress.keys().map(|it| &it.0)) {
+        for topic in BTreeSet::from_iter(progress.keys().map(|it| &it.0)) {
             plan.add_reader(&group.id, topic, &|partition| {
                 let found = progress.get(&(Arc::clone(topic), partition as i32)).cloned().unwrap_or_default();
                 Place { offset: found.committed, backlog: found.backlog }

@@ -1,10 +1,11 @@
 //! The permissions that `ottla user add --topic` gives a user.
 
+use std::collections::BTreeSet;
+
 use ottla_client::{
     Admin,
     admin::{Acl, AclOperation, AclResourceType},
 };
-use ottla_lean::SortedSet;
 use ottla_security::{
     MQTT_FILTER_PREFIX, MQTT_PREFIX, MQTT_WILDCARDS, Operation, Pattern, Permission, ResourceKind,
 };
@@ -62,9 +63,9 @@ impl Grant {
         Ok(())
     }
 
-    pub fn acls(&self) -> Result<SortedSet<Acl>> {
+    pub fn acls(&self) -> Result<BTreeSet<Acl>> {
         let mut acls = match self.kafka_topics.is_empty() {
-            true => SortedSet::new(),
+            true => BTreeSet::new(),
             false => acl::for_program(&self.user, self.kafka_topics.clone(), self.groups.clone())?,
         };
         let principal = format!("User:{}", self.user);
@@ -146,10 +147,10 @@ mod tests {
         ] {
             let grant = Grant::new("dev", Some(ClientKind::Mqtt), vec![topic.into()], Vec::new());
             let acls = grant.and_then(|it| it.acls()).ok();
-            let actual = acls
-                .map(|all| SortedSet::from_iter(all.iter().map(|it| (it.operation, it.name.to_string()))));
+            let actual =
+                acls.map(|all| BTreeSet::from_iter(all.iter().map(|it| (it.operation, it.name.to_string()))));
             let both = |name: &str| {
-                SortedSet::from([AclOperation::Read, AclOperation::Write].map(|it| (it, name.to_owned())))
+                BTreeSet::from([AclOperation::Read, AclOperation::Write].map(|it| (it, name.to_owned())))
             };
             assert_eq!(actual, expected.map(both), "{topic}");
         }

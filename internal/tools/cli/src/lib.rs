@@ -38,7 +38,6 @@ pub use ottla_cli_base::{
     home, interrupt, lookup, own_broker, position, profile_file, properties, properties_file, table,
     terminal, text,
 };
-use ottla_lean::task::spawn_on;
 pub use ottla_mirror::undelete;
 
 #[cfg(feature = "fuzzing")]
@@ -155,7 +154,7 @@ pub fn run(command: Command) -> ExitCode {
 pub fn block_on<T>(command: LocalBoxFuture<'_, T>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::other(format!("cannot start: {error}")))?;
-    spawn_on(runtime.handle(), terminal::show_waiting());
+    runtime.handle().spawn(terminal::show_waiting());
     let outcome = runtime.block_on(command);
     // A name lookup cannot be cancelled, and must not delay the exit.
     runtime.shutdown_background();

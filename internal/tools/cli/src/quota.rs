@@ -1,7 +1,6 @@
 //! `ottla quota`: the limits of users, clients and addresses.
 
 use ottla_client::admin::{QuotaChanges, QuotaEntity, QuotaName};
-use ottla_lean::LeanSort;
 
 use crate::{
     config,
@@ -103,7 +102,7 @@ pub async fn run(command: Command, context: &Context) -> Result {
 
 async fn list(filter: QuotaEntity, context: &Context) -> Result {
     let mut quotas = context.admin().await?.describe_quotas(filter).await?;
-    quotas.lean_sort_by(|one, other| one.entity.cmp(&other.entity));
+    quotas.sort_by(|one, other| one.entity.cmp(&other.entity));
     let mut table = Table::new(&["user", "client_id", "ip", "quota", "value"]);
     for quota in &quotas {
         let name = |kind| {

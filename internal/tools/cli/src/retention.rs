@@ -3,7 +3,7 @@
 //!
 //! A user may have the permission to change settings without the one to read them. They then count as unknown.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use ottla_client::{
     Admin,
@@ -13,7 +13,6 @@ use ottla_health::{
     deletion::Plan,
     retention::{PAUSED, Retention, Shrinking, WAIT_FOR_GROUPS, elements, keeps_less},
 };
-use ottla_lean::SortedMap;
 use tokio::time::timeout;
 
 use crate::{
@@ -40,7 +39,7 @@ const CHECK_INTERVAL: &str = "log.retention.check.interval.ms";
 const TOPICS_PER_REQUEST: usize = 500;
 
 /// New values by name. `None` returns a setting to its default.
-pub type Changes = SortedMap<String, Option<String>>;
+pub type Changes = BTreeMap<String, Option<String>>;
 
 /// A topic whose change can delete records.
 type TopicChange = (String, Shrinking);

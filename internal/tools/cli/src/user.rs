@@ -15,7 +15,6 @@ use ottla_client::{
     },
     config::Sasl,
 };
-use ottla_lean::LeanSort;
 use ottla_security::{CLUSTER, Flaw, check_user_name};
 use serde_json::{Value, json};
 
@@ -165,7 +164,7 @@ impl Outcome {
                 if users.is_empty() && format == Format::Table {
                     terminal::note("There are no users. `ottla user add` adds one.");
                 }
-                users.lean_sort();
+                users.sort();
                 let rows = users.into_iter().map(|(name, mechanisms)| row![name, mechanisms]);
                 return Table::of(&["user", "mechanisms"], rows).render(format);
             }

@@ -16,9 +16,8 @@ use ottla_client::{
     ErrorKind,
     link::{Links, ReachedBy},
 };
-use ottla_lean::task::spawn_blocking;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
     error::{Error, Result},

@@ -1,12 +1,12 @@
 //! The log. Its volume does not depend on what peers do.
 
 use std::{
+    collections::BTreeSet,
     mem::{Discriminant, discriminant},
     net::IpAddr,
     time::Duration,
 };
 
-use ottla_lean::SortedSet;
 use ottla_protocol::RequestHeader;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ const OLD_CLIENTS_MAX: usize = 1000;
 pub(crate) struct Notices {
     /// For each kind of error: the time of the last warning, and how many were omitted since.
     warned: Mutex<Vec<(Discriminant<Error>, Instant, u64)>>,
-    old_clients: Mutex<SortedSet<String>>,
+    old_clients: Mutex<BTreeSet<String>>,
 }
 
 impl Notices {

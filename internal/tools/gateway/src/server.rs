@@ -3,7 +3,6 @@
 use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::link::Links;
-use ottla_lean::{boxed, task::spawn};
 use tokio::{
     net::TcpListener,
     time::{sleep, timeout},
@@ -79,7 +78,6 @@ impl Gateway {
     ///
     /// # Errors
     /// An address, the TLS settings or the credentials are wrong.
-    #[boxed]
     pub async fn check_cluster(&self) -> Result<(), ottla_client::Error> {
         let Cluster { links, seeds, .. } = &self.shared.cluster;
         let attempts = Vec::from_iter(seeds.iter().map(|seed| links.check(seed)));
@@ -92,7 +90,7 @@ impl Gateway {
     /// Serves clients until the runtime ends.
     pub fn spawn(self) {
         for (port, listener) in self.listeners.into_iter().enumerate() {
-            spawn(accept(self.shared.clone(), port, listener));
+            tokio::spawn(accept(self.shared.clone(), port, listener));
         }
     }
 }
@@ -144,7 +142,7 @@ async fn accept(shared: Arc<Shared>, port: usize, listener: TcpListener) {
         };
         memory.hand_over();
         let shared = shared.clone();
-        spawn(async move {
+        tokio::spawn(async move {
             if let Err(error) = session::serve(&shared, port, socket, client).await {
                 shared.notices.warn(Some(client), &error);
             }

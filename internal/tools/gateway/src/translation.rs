@@ -6,13 +6,12 @@
 use std::{panic::resume_unwind, sync::Arc, thread::available_parallelism};
 
 use bytes::BytesMut;
-use ottla_lean::task::spawn_blocking;
 use ottla_protocol::{
     EncodeError, Encoder, Message, Piece, Reader, Request, RequestHeader, Response, ResponseHeader,
     encode_request, encode_response,
 };
 use ottla_records::{ConvertError, convert::usual_memory};
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::{
     error::{Error, Result},

@@ -1,12 +1,12 @@
 //! The variables, files and mounts of the container.
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     io::{self, Read},
     path::{Path, PathBuf},
 };
 
-use ottla_lean::SortedMap;
 use ottla_text::{Fallback, decode};
 
 use crate::write_access;
@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 pub struct Container {
     /// `/`, except in tests.
     root: PathBuf,
-    variables: SortedMap<String, String>,
+    variables: BTreeMap<String, String>,
     mounts: Vec<Mount>,
 }
 
@@ -35,7 +35,7 @@ impl Container {
         Self::new("/".into(), variables.collect())
     }
 
-    pub(crate) fn new(root: PathBuf, variables: SortedMap<String, String>) -> Self {
+    pub(crate) fn new(root: PathBuf, variables: BTreeMap<String, String>) -> Self {
         let table = fs::read(root.join("proc/self/mountinfo")).unwrap_or_default();
         let mounts = String::from_utf8_lossy(&table).lines().filter_map(Mount::parse).collect();
         Self { root, variables, mounts }

@@ -1,15 +1,14 @@
 //! Kafka's broker settings as text, each with the place where the user gave it.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use ottla_engine::settings::variables;
-use ottla_lean::SortedMap;
 use ottla_server::config::Protocol;
 
 use crate::container::Container;
 
 #[derive(Clone, Default)]
-pub struct Settings(SortedMap<String, Given>);
+pub struct Settings(BTreeMap<String, Given>);
 
 #[derive(Clone)]
 pub struct Given {

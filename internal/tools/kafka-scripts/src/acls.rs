@@ -1,6 +1,9 @@
 //! `kafka-acls`.
 
-use std::io::{self, BufRead, Read};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, BufRead, Read},
+};
 
 use ottla_cli::acl::{OPERATIONS, operation_name, resource_name, role_operations, warn_of_flaws};
 use ottla_cli_base::{context::Context, terminal};
@@ -8,7 +11,6 @@ use ottla_client::{
     Admin,
     admin::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType},
 };
-use ottla_lean::{SortedMap, SortedSet};
 
 use crate::{
     args::Args,
@@ -64,7 +66,7 @@ async fn run(args: &Args, context: &Context) -> Result {
     Ok(())
 }
 
-fn check_change(resources: &SortedSet<Resource<'_>>, args: &Args) -> Result {
+fn check_change(resources: &BTreeSet<Resource<'_>>, args: &Args) -> Result {
     args.refuse_with("principal", "add remove")?;
     for role in ["producer", "consumer"] {
         args.refuse_with(role, "operation deny-principal deny-host")?;
@@ -90,8 +92,8 @@ fn check_change(resources: &SortedSet<Resource<'_>>, args: &Args) -> Result {
     Ok(())
 }
 
-async fn list(admin: &Admin, resources: &SortedSet<Resource<'_>>, args: &Args) -> Result {
-    let mut acls = SortedSet::new();
+async fn list(admin: &Admin, resources: &BTreeSet<Resource<'_>>, args: &Args) -> Result {
+    let mut acls = BTreeSet::new();
     for filter in resources.iter().map(|it| it.filter()).chain(resources.is_empty().then(AclFilter::all)) {
         acls.extend(admin.describe_acls(filter).await?);
     }
@@ -106,7 +108,7 @@ async fn list(admin: &Admin, resources: &SortedSet<Resource<'_>>, args: &Args) -
 }
 
 fn print_current(acls: &mut dyn Iterator<Item = &Acl>) -> Result {
-    let mut by_resource = SortedMap::<_, SortedSet<Acl>>::new();
+    let mut by_resource = BTreeMap::<_, BTreeSet<Acl>>::new();
     for acl in acls {
         let resource = Resource { kind: acl.resource_type, name: &acl.name, pattern: Some(acl.pattern) };
         by_resource.entry(resource).or_default().insert(acl.clone());
@@ -119,7 +121,7 @@ fn print_current(acls: &mut dyn Iterator<Item = &Acl>) -> Result {
     Ok(())
 }
 
-async fn add(admin: &Admin, resource: Resource<'_>, mut acls: SortedSet<Acl>) -> Result {
+async fn add(admin: &Admin, resource: Resource<'_>, mut acls: BTreeSet<Acl>) -> Result {
     for present in admin.describe_acls(resource.filter()).await? {
         if acls.remove(&present) {
             say!("Acl (pattern={}, entry={}) already exists.", resource.text(), entry(&present))?;
@@ -135,7 +137,7 @@ async fn add(admin: &Admin, resource: Resource<'_>, mut acls: SortedSet<Acl>) ->
     Ok(())
 }
 
-async fn remove(admin: &Admin, resource: Resource<'_>, acls: SortedSet<Acl>, args: &Args) -> Result {
+async fn remove(admin: &Admin, resource: Resource<'_>, acls: BTreeSet<Acl>, args: &Args) -> Result {
     let filters = match args.has("allow-principal deny-principal") {
         true => {
             Vec::from_iter(acls.iter().map(|it| AclFilter { pattern: resource.pattern, ..it.clone().into() }))
@@ -148,7 +150,7 @@ async fn remove(admin: &Admin, resource: Resource<'_>, acls: SortedSet<Acl>, arg
     Ok(())
 }
 
-fn is_confirmed(resource: Resource<'_>, acls: &SortedSet<Acl>) -> Result<bool> {
+fn is_confirmed(resource: Resource<'_>, acls: &BTreeSet<Acl>) -> Result<bool> {
     terminal::take_over_progress();
     if acls.is_empty() {
         say!("Are you sure you want to delete all ACLs for resource filter `{}`? (y/n)", resource.text())?;
@@ -164,7 +166,7 @@ fn is_confirmed(resource: Resource<'_>, acls: &SortedSet<Acl>) -> Result<bool> {
     }
 }
 
-fn resources(args: &Args) -> Result<SortedSet<Resource<'_>>> {
+fn resources(args: &Args) -> Result<BTreeSet<Resource<'_>>> {
     let given = args.value("resource-pattern-type").unwrap_or("literal");
     let (_, pattern) = (PATTERNS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(given)))
         .ok_or_else(|| usage("--resource-pattern-type must be literal, prefixed, match or any"))?;
@@ -185,9 +187,9 @@ fn resources(args: &Args) -> Result<SortedSet<Resource<'_>>> {
 }
 
 /// The ACLs that the flags name for a resource.
-fn acls(resource: Resource<'_>, args: &Args) -> Result<SortedSet<Acl>> {
+fn acls(resource: Resource<'_>, args: &Args) -> Result<BTreeSet<Acl>> {
     let operations = operations(resource.kind, args)?;
-    let mut acls = SortedSet::new();
+    let mut acls = BTreeSet::new();
     for (word, permission) in [("allow", AclPermission::Allow), ("deny", AclPermission::Deny)] {
         let hosts =
             Some(args.values(&format!("{word}-host"))).filter(|it| !it.is_empty()).unwrap_or(vec!["*"]);
@@ -266,7 +268,7 @@ impl Resource<'_> {
     }
 }
 
-fn print_entries(before_first: &str, acls: &SortedSet<Acl>) -> Result {
+fn print_entries(before_first: &str, acls: &BTreeSet<Acl>) -> Result {
     acls.iter()
         .enumerate()
         .try_for_each(|(index, acl)| say!("{}\t{}", if index == 0 { before_first } else { "" }, entry(acl)))

@@ -1,7 +1,6 @@
 //! The scripts with which health checks ask about the cluster.
 
 use ottla_cli_base::context::Context;
-use ottla_lean::LeanSort;
 
 use crate::{
     args::Args,
@@ -36,7 +35,7 @@ async fn api_versions(context: &Context) -> Result {
     let admin = context.admin().await?;
     for broker in admin.describe_cluster().await?.brokers {
         let mut apis = admin.describe_api_versions([broker.id]).await?.remove(0).1?;
-        apis.lean_sort_by_key(|it| it.key);
+        apis.sort_by_key(|it| it.key);
         say!(
             "{} (id: {} rack: {}) -> (",
             broker.address,

@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use ottla_cli_base::{context::Context, lookup, terminal};
 use ottla_client::admin::OffsetSpec;
-use ottla_lean::LeanSort;
 
 use crate::{
     args::{Args, parsed},
@@ -45,7 +44,7 @@ async fn run(args: &Args, context: &Context) -> Result {
         return Err(usage("Error occurred: Could not match any topic-partitions with the specified filters"));
     }
     // Kafka's script sorts by text, so partition 10 comes before 2.
-    partitions.lean_sort_by_key(|(topic, number)| format!("{topic}-{number}"));
+    partitions.sort_by_key(|(topic, number)| format!("{topic}-{number}"));
     for (topic, number, listed) in
         admin.list_offsets(partitions.into_iter().map(|(topic, number)| (topic, number, spec))).await?
     {

@@ -1,7 +1,6 @@
 //! The regular expressions with which Kafka's scripts select topics.
 
 use ottla_client::Admin;
-use ottla_lean::LeanSort;
 use regex_lite::Regex;
 
 use crate::error::{Result, illegal_argument};
@@ -27,6 +26,6 @@ impl TopicPattern {
 pub async fn all_names(admin: &Admin, excludes_internal: bool) -> Result<Vec<String>> {
     let topics = admin.list_topics().await?.into_iter().filter(|it| !(excludes_internal && it.is_internal));
     let mut names = Vec::from_iter(topics.map(|it| it.name));
-    names.lean_sort();
+    names.sort();
     Ok(names)
 }

@@ -3,12 +3,13 @@
 //! A note is itself an ACL: it denies an unused principal an unused transactional id, `1.SOURCE.FINGERPRINT.FINGERPRINT…`. The 1 is
 //! the version of the format. Unlike a committed offset, a note needs no topic and no further permission, and never expires.
 
+use std::collections::BTreeSet;
+
 use ottla_cli_base::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
     Admin, Error,
     admin::{Acl, AclFilter, AclOperation, AclResourceType},
 };
-use ottla_lean::SortedSet;
 
 /// Longer names would spoil the lists of ACLs.
 const FINGERPRINTS_PER_NOTE: usize = 8;
@@ -16,24 +17,24 @@ const FINGERPRINTS_PER_NOTE: usize = 8;
 /// The notes about one source. Mirrors that divide its topics share them.
 pub struct AclNotes {
     prefix: String,
-    stored: SortedSet<Acl>,
+    stored: BTreeSet<Acl>,
 }
 
 impl AclNotes {
     /// Finds the notes among the ACLs of the target. `source` is any text that tells this source from others.
-    pub fn find(source: &str, acls: &SortedSet<Acl>) -> Self {
+    pub fn find(source: &str, acls: &BTreeSet<Acl>) -> Self {
         let prefix = format!("1.{:016x}", hash(source));
         let own = acls.iter().filter(|it| it.principal == MIRROR_NOTES && it.name.starts_with(&prefix));
         Self { stored: own.cloned().collect(), prefix }
     }
 
     /// The fingerprints of the copied ACLs.
-    pub fn fingerprints(&self) -> SortedSet<u64> {
+    pub fn fingerprints(&self) -> BTreeSet<u64> {
         self.stored.iter().flat_map(fingerprints_in).collect()
     }
 
     /// Replaces the fingerprints. If it is interrupted, the notes still have all that were to stay.
-    pub async fn store(&mut self, admin: &Admin, fingerprints: &SortedSet<u64>) -> Result<(), Error> {
+    pub async fn store(&mut self, admin: &Admin, fingerprints: &BTreeSet<u64>) -> Result<(), Error> {
         let notes = self.pack(fingerprints);
         let new = Vec::from_iter(notes.difference(&self.stored).cloned());
         change(admin, new, self.stored.difference(&notes).cloned().collect()).await?;
@@ -42,8 +43,8 @@ impl AclNotes {
     }
 
     /// Keeps the full notes that are still right, so that a small change needs few requests.
-    fn pack(&self, fingerprints: &SortedSet<u64>) -> SortedSet<Acl> {
-        let (mut notes, mut rest) = (SortedSet::new(), fingerprints.clone());
+    fn pack(&self, fingerprints: &BTreeSet<u64>) -> BTreeSet<Acl> {
+        let (mut notes, mut rest) = (BTreeSet::new(), fingerprints.clone());
         for note in &self.stored {
             let listed = Vec::from_iter(fingerprints_in(note));
             if listed.len() == FINGERPRINTS_PER_NOTE && listed.iter().all(|it| rest.contains(it)) {
@@ -101,14 +102,14 @@ mod tests {
     #[test]
     fn the_format_stays() {
         let acl = Acl::allow("User:a", AclOperation::Read, AclResourceType::Topic, "t");
-        let notes = AclNotes::find("a", &SortedSet::new()).pack(&SortedSet::from_iter([fingerprint(&acl)]));
+        let notes = AclNotes::find("a", &BTreeSet::new()).pack(&BTreeSet::from_iter([fingerprint(&acl)]));
         assert_eq!(Vec::from_iter(notes.iter().map(|it| &*it.name)), ["1.af63dc4c8601ec8c.c63c83b7c16f7a24"]);
     }
 
     #[test]
     fn a_change_rewrites_few_notes_and_none_of_another_source() {
-        let stored = AclNotes::find("a", &SortedSet::new()).pack(&SortedSet::from_iter(1..=100));
-        let changed = SortedSet::from_iter((0..=100).filter(|it| *it != 20));
+        let stored = AclNotes::find("a", &BTreeSet::new()).pack(&BTreeSet::from_iter(1..=100));
+        let changed = BTreeSet::from_iter((0..=100).filter(|it| *it != 20));
         let notes = AclNotes::find("a", &stored).pack(&changed);
         assert_eq!((notes.len(), notes.difference(&stored).count()), (13, 1));
         assert_eq!(AclNotes::find("a", &notes).fingerprints(), changed);

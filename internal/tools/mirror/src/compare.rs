@@ -1,13 +1,13 @@
 //! Checks that a partition is a copy, before the mirror continues at its end.
 
 use std::{
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     ops::Range,
 };
 
 use ottla_cli_base::{failure::Result, lookup::Partition};
 use ottla_client::consumer::Record;
-use ottla_lean::SortedMap;
 
 use crate::{
     mirror::{Mirror, in_source, in_target},
@@ -81,7 +81,7 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
 /// The same for a target with other offsets: the last records before the mirror's position must be the last ones that it has
 /// copied. Otherwise the source was truncated, and has grown again.
 pub async fn last_renumbered(mirror: &Mirror, all: &mut Progresses) -> Result {
-    let (mut sources, mut targets) = (SortedMap::new(), SortedMap::new());
+    let (mut sources, mut targets) = (BTreeMap::new(), BTreeMap::new());
     for (partition, it) in all.iter().filter(|(_, it)| it.conflict.is_none()) {
         let end = it.map.end();
         sources.insert(partition.clone(), (end.source - OFFSETS).max(it.source.start)..end.source);
@@ -105,11 +105,7 @@ pub async fn last_renumbered(mirror: &Mirror, all: &mut Progresses) -> Result {
 }
 
 /// Timestamps do not count, because the target may have replaced them.
-fn is_replaced(
-    progress: &Progress,
-    source: &SortedMap<i64, Digest>,
-    target: &SortedMap<i64, Digest>,
-) -> bool {
+fn is_replaced(progress: &Progress, source: &BTreeMap<i64, Digest>, target: &BTreeMap<i64, Digest>) -> bool {
     let end = progress.map.end();
     let differs = |back: i64| {
         let pair = source.get(&(end.source - back)).zip(target.get(&(end.target - back)));
@@ -141,14 +137,14 @@ fn compared(Progress { source, target, .. }: &Progress) -> Range<i64> {
 async fn digests(
     mirror: &Mirror,
     kafka: &ottla_client::Kafka,
-    ranges: SortedMap<Partition, Range<i64>>,
-) -> Result<SortedMap<Partition, Result<SortedMap<i64, Digest>>>> {
-    let mut all = SortedMap::<_, SortedMap<_, _>>::new();
+    ranges: BTreeMap<Partition, Range<i64>>,
+) -> Result<BTreeMap<Partition, Result<BTreeMap<i64, Digest>>>> {
+    let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
     let mut add = |partition: &Partition, record: &Record| {
         all.entry(partition.clone()).or_default().insert(record.offset(), digest(record));
     };
     let failures = read::ranges(kafka, ranges, mirror.timeout, &mut add).await?;
-    let mut all = SortedMap::from_iter(all.into_iter().map(|(partition, it)| (partition, Ok(it))));
+    let mut all = BTreeMap::from_iter(all.into_iter().map(|(partition, it)| (partition, Ok(it))));
     all.extend(failures.into_iter().map(|(partition, it)| (partition, Err(it))));
     Ok(all)
 }

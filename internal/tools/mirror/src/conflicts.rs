@@ -1,9 +1,8 @@
 //! Keeps the mirror away from topics of the target that are no copies. The source's retention could delete their records.
 
-use std::{rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use ottla_cli_base::failure::Result;
-use ottla_lean::SortedMap;
 
 use crate::{
     mirror::Mirror,
@@ -15,7 +14,7 @@ use crate::{
 /// The topics with a conflict, each with its message. It lasts until one side is created again, because retention can
 /// remove the records that show it.
 #[derive(Default)]
-pub struct Conflicts(SortedMap<Arc<str>, (Rc<Topic>, String)>);
+pub struct Conflicts(BTreeMap<Arc<str>, (Rc<Topic>, String)>);
 
 impl Conflicts {
     /// Adds the conflicts of these partitions.

@@ -5,7 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::VecDeque,
+    collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
     time::{Duration, Instant},
 };
@@ -20,7 +20,6 @@ use ottla_client::{
     admin::RecordsToDelete,
     consumer::{StartAt, StoredBatches},
 };
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::copied::BATCHES_MAX;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -51,7 +50,7 @@ const STOP_PATIENCE: Duration = Duration::from_secs(5);
 pub struct Copied {
     pub progresses: RefCell<Progresses>,
     /// The partitions that are being copied.
-    pub running: RefCell<SortedSet<Partition>>,
+    pub running: RefCell<BTreeSet<Partition>>,
     pub records: Cell<u64>,
     pub bytes: Cell<u64>,
     /// The copier pauses when `bytes` has reached this. It looks again after each assignment.
@@ -84,9 +83,9 @@ pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiv
         copied,
         consumer,
         window: Window::default(),
-        unsaved: SortedSet::new(),
-        out_of_range: SortedSet::new(),
-        overtaken: SortedSet::new(),
+        unsaved: BTreeSet::new(),
+        out_of_range: BTreeSet::new(),
+        overtaken: BTreeSet::new(),
         renewed: Instant::now(),
         state: if mirror.keeps_offsets { RUNNING } else { "" },
     };
@@ -115,11 +114,11 @@ struct Copier<'a> {
     /// Fits the writes to the link.
     window: Window,
     /// The partitions that have advanced since the last save.
-    unsaved: SortedSet<Partition>,
+    unsaved: BTreeSet<Partition>,
     /// The partitions that have stopped because the source no longer has their position.
-    out_of_range: SortedSet<Partition>,
+    out_of_range: BTreeSet<Partition>,
     /// The partitions whose last write has landed behind unknown records.
-    overtaken: SortedSet<Partition>,
+    overtaken: BTreeSet<Partition>,
     renewed: Instant,
     /// The last word of its commits.
     state: &'static str,
@@ -175,7 +174,7 @@ impl Copier<'_> {
     async fn copy(&mut self, first: Result<StoredBatches, Error>) -> Result {
         let mut queues = self.pack(first)?;
         while !queues.is_empty() {
-            let (mut writes, mut bytes, mut batches) = (SortedMap::new(), 0, 0);
+            let (mut writes, mut bytes, mut batches) = (BTreeMap::new(), 0, 0);
             for (partition, queue) in &mut queues {
                 let fits = |it: &mut Write| {
                     bytes == 0
@@ -201,8 +200,8 @@ impl Copier<'_> {
         self.window.bytes().min(REQUEST_BYTES)
     }
 
-    fn pack(&mut self, first: Result<StoredBatches, Error>) -> Result<SortedMap<Partition, VecDeque<Write>>> {
-        let (mut fetched, mut bytes, mut next) = (SortedMap::<_, (Vec<_>, i64)>::new(), 0, Some(first));
+    fn pack(&mut self, first: Result<StoredBatches, Error>) -> Result<BTreeMap<Partition, VecDeque<Write>>> {
+        let (mut fetched, mut bytes, mut next) = (BTreeMap::<_, (Vec<_>, i64)>::new(), 0, Some(first));
         let request_bytes = self.request_bytes();
         while let Some(result) = next {
             match result {
@@ -224,7 +223,7 @@ impl Copier<'_> {
             }
             next = if bytes < request_bytes / 2 { self.consumer.recv_stored().now_or_never() } else { None };
         }
-        let (mut queues, progresses) = (SortedMap::new(), self.copied.progresses.borrow());
+        let (mut queues, progresses) = (BTreeMap::new(), self.copied.progresses.borrow());
         for (partition, (mut batches, end)) in fetched {
             let Some(progress) = progresses.get(&partition) else { continue };
             let (offsets, log_start) = (progress.position()..end, progress.source.start);
@@ -257,9 +256,9 @@ impl Copier<'_> {
         Ok(queues)
     }
 
-    async fn write(&mut self, mut writes: SortedMap<Partition, Write>) {
+    async fn write(&mut self, mut writes: BTreeMap<Partition, Write>) {
         let Self { mirror, copied, .. } = *self;
-        let mut request = SortedMap::new();
+        let mut request = BTreeMap::new();
         for (partition, write) in writes.iter_mut().filter(|(_, it)| it.batches > 0) {
             request.insert(
                 copied.progresses.borrow()[partition].topic.copy_of(partition.1),

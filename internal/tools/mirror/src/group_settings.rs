@@ -1,11 +1,12 @@
 //! Copies the settings that Kafka 4 keeps for single groups.
 
+use std::collections::BTreeMap;
+
 use ottla_cli_base::failure::{Exit, Failure, Result};
 use ottla_client::{
     Error, ErrorKind,
     admin::{ConfigDescription, ConfigResource, ConfigSource},
 };
-use ottla_lean::SortedMap;
 
 use crate::{
     mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
@@ -14,11 +15,11 @@ use crate::{
 
 const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-pub type OwnSettings = SortedMap<String, String>;
+pub type OwnSettings = BTreeMap<String, String>;
 
 /// The settings that each group had in the source when they were last copied.
 #[derive(Default)]
-pub struct CopiedSettings(SortedMap<String, OwnSettings>);
+pub struct CopiedSettings(BTreeMap<String, OwnSettings>);
 
 impl CopiedSettings {
     /// Copies the changes since the last call. `groups` must be sorted. Fails only if the target cannot be reached.

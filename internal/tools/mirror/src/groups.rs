@@ -2,7 +2,7 @@
 //!
 //! A group may have moved to the target already, and its offsets there must then stay. [`decide`] has the rules.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use futures_util::{StreamExt, stream};
 use ottla_cli_base::{
@@ -11,7 +11,6 @@ use ottla_cli_base::{
     terminal::quoted,
 };
 use ottla_client::{Error, ErrorKind, Kafka, admin::Commit};
-use ottla_lean::SortedMap;
 use tokio::sync::Mutex;
 
 use crate::{
@@ -48,14 +47,14 @@ pub enum Occasion {
 
 /// For each partition of a group: its last copied commit, and the offset that this means in the target.
 #[derive(Default)]
-pub struct CopiedOffsets(SortedMap<Partition, (Commit, i64)>);
+pub struct CopiedOffsets(BTreeMap<Partition, (Commit, i64)>);
 
 /// The selected groups that have offsets in these partitions, with those offsets.
 pub async fn find(
     mirror: &Mirror,
     progresses: &Progresses,
     occasion: Occasion,
-) -> Result<SortedMap<String, Offsets>> {
+) -> Result<BTreeMap<String, Offsets>> {
     find_in(mirror, &|it| progresses.contains_key(it), occasion).await
 }
 
@@ -64,11 +63,11 @@ pub async fn find_in(
     mirror: &Mirror,
     is_copied: &dyn Fn(&Partition) -> bool,
     occasion: Occasion,
-) -> Result<SortedMap<String, Offsets>> {
+) -> Result<BTreeMap<String, Offsets>> {
     let listed = match mirror.source.admin().list_groups().await {
         Err(error) if error.kind() == ErrorKind::UnsupportedVersion => {
             mirror.notes.warn(format!("groups are not copied: {error}"));
-            return Ok(SortedMap::new());
+            return Ok(BTreeMap::new());
         }
         listed => listed.map_err(in_source)?,
     };
@@ -78,7 +77,7 @@ pub async fn find_in(
     let selected = listed.groups.into_iter().filter(|it| mirror.selection.has_group(&it.id));
     let (shares, selected): (Vec<_>, Vec<_>) =
         selected.partition(|it| it.group_type.as_deref() == Some("share"));
-    let (admin, mut groups) = (mirror.source.admin(), SortedMap::new());
+    let (admin, mut groups) = (mirror.source.admin(), BTreeMap::new());
     for (group, starts) in
         admin.list_share_group_offsets(shares.iter().map(|it| &it.id)).await.map_err(in_source)?
     {
@@ -115,9 +114,9 @@ pub async fn read_one(kafka: &Kafka, group: &str, is_share: bool, is_stable: boo
 /// Copies the offsets of many groups. A switch stops at the first failure.
 pub async fn copy_all(
     mirror: &Mirror,
-    mut groups: SortedMap<String, Offsets>,
+    mut groups: BTreeMap<String, Offsets>,
     progresses: &Progresses,
-    copied: &mut SortedMap<String, CopiedOffsets>,
+    copied: &mut BTreeMap<String, CopiedOffsets>,
     occasion: Occasion,
 ) -> Result {
     for group in groups.keys() {
@@ -219,7 +218,7 @@ pub async fn copy(
         (error.kind() == ErrorKind::Fenced || error.code_name() == Some("NON_EMPTY_GROUP"))
             && occasion != Occasion::SwitchOfGroup
     };
-    let (mut refused, mut has_members) = (SortedMap::new(), false);
+    let (mut refused, mut has_members) = (BTreeMap::new(), false);
     for changes in changes.chunks(OBJECTS_PER_REQUEST) {
         let written = match is_share {
             true => share_groups::write(mirror, group, changes).await,
@@ -289,8 +288,8 @@ async fn translate(
     commits: &Commits,
     progresses: &Progresses,
     occasion: Occasion,
-) -> Result<SortedMap<Partition, i64>> {
-    let (mut offsets, mut uncounted) = (SortedMap::new(), SortedMap::new());
+) -> Result<BTreeMap<Partition, i64>> {
+    let (mut offsets, mut uncounted) = (BTreeMap::new(), BTreeMap::new());
     for (partition, commit) in commits {
         let translation = progresses[partition].map.translate(commit.offset);
         offsets.insert(partition.clone(), translation.target);
@@ -318,7 +317,7 @@ async fn latest(mirror: &Mirror, partition: &Partition, offset: i64, progresses:
 /// Calls `each` for every record of the source in these ranges.
 async fn count(
     mirror: &Mirror,
-    ranges: SortedMap<Partition, Range<i64>>,
+    ranges: BTreeMap<Partition, Range<i64>>,
     each: &mut dyn FnMut(&Partition),
 ) -> Result {
     let _turn = COUNTING.lock().await;

@@ -1,12 +1,13 @@
 //! Names the features of the source that a mirror does not copy.
 
+use std::collections::BTreeSet;
+
 use ottla_cli_base::{
     failure::{Exit, Failure},
     lookup::{ORDER_VIEW, SCHEDULE_TARGET},
     registry::{BrokerRegistry, Refusal, Version},
 };
 use ottla_client::{Kafka, admin::ConfigDescription};
-use ottla_lean::SortedSet;
 
 use crate::mirror::Mirror;
 
@@ -46,7 +47,7 @@ pub fn warn_of_mqtt(mirror: &Mirror, topic: &str) {
 pub fn missing_schemas(mirror: &Mirror) -> Option<Failure> {
     let ids = |kafka: &Kafka| {
         let versions = BrokerRegistry::new(kafka.admin()).list::<Version>("/schemas?deleted=true");
-        versions.map(|all| SortedSet::from_iter(all.into_iter().map(|it| (it.subject, it.id))))
+        versions.map(|all| BTreeSet::from_iter(all.into_iter().map(|it| (it.subject, it.id))))
     };
     let missing = ids(&mirror.source).map(|wanted| match wanted.is_empty() {
         true => 0,

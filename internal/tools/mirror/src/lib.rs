@@ -58,7 +58,6 @@ use ottla_cli_base::{
     terminal,
 };
 use ottla_client::{Admin, Kafka};
-use ottla_lean::boxed;
 
 pub use self::selection::OF_BROKERS;
 use self::{notes::Notes, selection::Selection};
@@ -144,7 +143,6 @@ impl Flags {
 }
 
 /// Runs the command. `context` is that of the source.
-#[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     let Flags { command, clusters: it, selection, consent } = flags;
     let of_target =

@@ -1,10 +1,9 @@
 //! How far one partition is copied.
 
-use std::{ops::Range, rc::Rc};
+use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
 use ottla_cli_base::{failure::Result, lookup::Partition, position::Gaps};
 use ottla_client::admin::Commit;
-use ottla_lean::SortedMap;
 
 use crate::{
     commit_text::{self, Outcome},
@@ -18,10 +17,10 @@ use crate::{
 pub const SOURCE_HAS_LOST: &str = "the source has lost records";
 
 /// The progress of each partition of the source.
-pub type Progresses = SortedMap<Partition, Progress>;
+pub type Progresses = BTreeMap<Partition, Progress>;
 
 /// The committed offsets of a group, or the start offsets of a share group.
-pub type Commits = SortedMap<Partition, Commit>;
+pub type Commits = BTreeMap<Partition, Commit>;
 
 /// How far a partition is copied.
 #[derive(Clone)]

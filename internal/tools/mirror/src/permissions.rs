@@ -1,6 +1,9 @@
 //! Copies ACLs, and names the users that the target lacks. No broker reveals passwords, so the mirror cannot copy those.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ottla_cli_base::{
     acl_warnings::{MIRROR_NOTES, OLD_BROKERS, describe, is_for_network, never_matches},
@@ -11,7 +14,6 @@ use ottla_client::{
     Error, ErrorKind,
     admin::{Acl, AclFilter, AclPattern, AclPermission, AclResourceType},
 };
-use ottla_lean::{SortedMap, SortedSet};
 
 use crate::{
     acl_notes::{self, AclNotes, change_mark, fingerprint},
@@ -35,11 +37,11 @@ pub enum Outcome {
 #[derive(Default)]
 pub struct CopiedAcls {
     /// The names of all topics so far, with those of their copies. A copy needs its ACLs even if its source is deleted.
-    names: SortedMap<Arc<str>, Arc<str>>,
+    names: BTreeMap<Arc<str>, Arc<str>>,
     /// The wanted ACLs at the last call that had nothing left to do.
-    settled: Option<SortedSet<Acl>>,
+    settled: Option<BTreeSet<Acl>>,
     /// The ACLs that the mirror removes when the source does: all copied grants, and the denials that the target did not have before.
-    followed: SortedSet<Acl>,
+    followed: BTreeSet<Acl>,
     /// How the clusters treat resources without ACLs. The mirror asks only once.
     unnamed: Option<Unnamed>,
 }
@@ -49,7 +51,7 @@ enum SourceAcls {
     Unchecked,
     /// The mirror's user may not see them.
     Hidden,
-    Listed(SortedSet<Acl>),
+    Listed(BTreeSet<Acl>),
 }
 
 impl CopiedAcls {
@@ -102,10 +104,10 @@ impl CopiedAcls {
     fn wanted(
         &mut self,
         mirror: &Mirror,
-        of_source: &SortedSet<Acl>,
+        of_source: &BTreeSet<Acl>,
         selected: &Topics,
         admitted: &Topics,
-    ) -> SortedSet<Acl> {
+    ) -> BTreeSet<Acl> {
         self.names.extend(admitted.values().map(|it| (it.source.name.clone(), it.target.name.clone())));
         let acls = of_source.iter().filter(|acl| match only_topic(acl) {
             Some(name) if selected.contains_key(name) => self.names.contains_key(name),
@@ -121,14 +123,14 @@ impl CopiedAcls {
     async fn change(
         &mut self,
         mirror: &Mirror,
-        of_source: &SortedSet<Acl>,
-        wanted: &SortedSet<Acl>,
+        of_source: &BTreeSet<Acl>,
+        wanted: &BTreeSet<Acl>,
     ) -> Result<Outcome> {
         let admin = mirror.target.admin();
-        let current = SortedSet::from_iter(admin.describe_acls(AclFilter::all()).await.map_err(cannot_copy)?);
+        let current = BTreeSet::from_iter(admin.describe_acls(AclFilter::all()).await.map_err(cannot_copy)?);
         let mut notes = AclNotes::find(&name_of_source(mirror).await?, &current);
         let mut noted = notes.fingerprints();
-        let copies = SortedSet::from_iter(self.names.values().map(|it| &**it));
+        let copies = BTreeSet::from_iter(self.names.values().map(|it| &**it));
         // An ACL outside the selection belongs to another mirror, or to a topic that has moved.
         let is_followed = |acl: &Acl| match only_topic(acl) {
             _ if wanted.contains(acl) => true,
@@ -148,7 +150,7 @@ impl CopiedAcls {
                 .notes
                 .warn(format!("{} was removed in the target, and is not copied again", describe(acl)));
         }
-        let mut wider = SortedMap::new();
+        let mut wider = BTreeMap::new();
         if !mirror.consent.accept_wider_access {
             wider.extend(wider_access::grants(mirror, &new, &copies).await?);
             wider.extend(wider_access::grants_to_removed(&new, &withdrawn, wanted, &current));
@@ -198,7 +200,7 @@ pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics) -> Result {
         return Ok(());
     }
     let current = mirror.target.admin().describe_acls(AclFilter::all()).await;
-    match current.map(|it| wanted.difference(&SortedSet::from_iter(it)).count()) {
+    match current.map(|it| wanted.difference(&BTreeSet::from_iter(it)).count()) {
         Ok(0) => {}
         Ok(count) => mirror.notes.warn(format!("the target lacks {count} of the source's ACLs")),
         Err(error) if has_no_acls(&error) => mirror.notes.warn(UNCHECKED.into()),
@@ -211,7 +213,7 @@ pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics) -> Result {
 pub async fn name_missing_users(mirror: &Mirror) {
     let Ok(users) = mirror.source.admin().list_users().await else { return };
     let Ok(known) = mirror.target.admin().list_users().await else { return };
-    let known = SortedSet::from_iter(known.into_iter().map(|it| it.name));
+    let known = BTreeSet::from_iter(known.into_iter().map(|it| it.name));
     for user in users.into_iter().map(|it| it.name).filter(|it| !known.contains(it)) {
         mirror.notes.warn(format!(
             "passwords cannot be copied; run `ottla user add {}` for the target",
@@ -241,7 +243,7 @@ async fn name_of_source(mirror: &Mirror) -> Result<String> {
 }
 
 /// A target that refuses the notes may still take the ACLs.
-async fn store(mirror: &Mirror, notes: &mut AclNotes, fingerprints: &SortedSet<u64>) -> Result {
+async fn store(mirror: &Mirror, notes: &mut AclNotes, fingerprints: &BTreeSet<u64>) -> Result {
     match notes.store(&mirror.target.admin(), fingerprints).await.map_err(cannot_copy) {
         Err(failure) if failure.exit != Exit::Unreachable => {
             mirror.notes.warn(format!(
@@ -288,8 +290,8 @@ fn is_selected(mirror: &Mirror, acl: &Acl) -> bool {
 }
 
 /// If only some topics move, or under other names, their ACLs must grant nothing on the target's other topics.
-fn narrow(names: &SortedMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> SortedSet<Acl> {
-    let mut selected = SortedSet::new();
+fn narrow(names: &BTreeMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> BTreeSet<Acl> {
+    let mut selected = BTreeSet::new();
     for acl in acls.iter().filter(|it| it.resource_type == AclResourceType::Topic) {
         // `*` sorts before every name of a topic.
         for (_, target) in names.range(acl.name.clone()..).take_while(|(name, _)| covers(acl, name)) {
@@ -298,7 +300,7 @@ fn narrow(names: &SortedMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> SortedSet<Ac
             selected.insert(acl);
         }
     }
-    let principals = SortedSet::from_iter(selected.iter().map(|it| it.principal.clone()));
+    let principals = BTreeSet::from_iter(selected.iter().map(|it| it.principal.clone()));
     selected.extend(acls.into_iter().filter(|it| {
         matches!(it.resource_type, AclResourceType::Group | AclResourceType::TransactionalId)
             && (principals.contains(&it.principal) || it.permission == AclPermission::Deny)

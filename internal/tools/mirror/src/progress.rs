@@ -3,7 +3,10 @@
 //! The mirror commits its progress in the target, as the metadata of its own group; `commit_text.rs` has the format. If the
 //! target keeps offsets, the end of its partition replaces the committed [`OffsetMap`].
 
-use std::ops::Range;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use ottla_cli_base::{
     failure::Result,
@@ -11,7 +14,6 @@ use ottla_cli_base::{
     position,
 };
 use ottla_client::admin::ConfigResource;
-use ottla_lean::{SortedMap, SortedSet};
 
 use crate::{
     compare,
@@ -29,7 +31,7 @@ use crate::{
 pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) -> Result<Progresses> {
     let copies = Vec::from_iter(partitions.iter().map(|(name, number)| topics[name].copy_of(*number)));
     // A mirror may be running. In this order, no end is ahead of the one that it follows.
-    let mut commits = SortedMap::new();
+    let mut commits = BTreeMap::new();
     for copies in copies.chunks(OBJECTS_PER_REQUEST) {
         commits.extend(
             mirror.target.admin().read_commits(OWN_GROUP, Some(copies), false).await.map_err(in_target)?,
@@ -86,15 +88,15 @@ async fn unfit_targets<'a>(
     mirror: &Mirror,
     topics: &'a Topics,
     partitions: &[Partition],
-) -> Result<SortedMap<&'a str, &'static str>> {
+) -> Result<BTreeMap<&'a str, &'static str>> {
     const CONFLICTS: [(&str, &str); 3] = [
         (ORDER_VIEW, "the target is an ordered topic, which cannot keep the offsets of the source"),
         (ORDER_TOPIC, "the target is the read-only view of an ordered topic"),
         (SCHEDULE_TARGET, "the target has a schedule.target too, which would deliver all records again"),
     ];
     // Only Ottla has such topics.
-    let names = SortedSet::from_iter(partitions.iter().filter(|_| mirror.keeps_offsets).map(|it| &it.0));
-    let (admin, mut found) = (mirror.target.admin(), SortedMap::new());
+    let names = BTreeSet::from_iter(partitions.iter().filter(|_| mirror.keeps_offsets).map(|it| &it.0));
+    let (admin, mut found) = (mirror.target.admin(), BTreeMap::new());
     for topics in Vec::from_iter(names.into_iter().map(|name| &topics[name])).chunks(OBJECTS_PER_REQUEST) {
         let copies = Vec::from_iter(topics.iter().map(|it| ConfigResource::topic(&*it.target.name)));
         let described = admin.describe_named_configs(copies, &CONFLICTS.map(|it| it.0)).await;

@@ -1,6 +1,6 @@
 //! Reads offsets and ranges of records, of many partitions at once.
 
-use std::{ops::Range, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use ottla_cli_base::{
     failure::{Exit, Failure, Result},
@@ -13,7 +13,6 @@ use ottla_client::{
     config::{IsolationLevel, OffsetReset},
     consumer::{Event, Record, StartAt},
 };
-use ottla_lean::SortedMap;
 
 /// A place in a partition.
 #[derive(Clone, Copy)]
@@ -42,11 +41,11 @@ pub async fn offsets(kafka: &Kafka, partitions: &[Partition], edge: Edge) -> Res
 /// Calls `each` with the committed records in the ranges. Returns the partitions that could not be read.
 pub async fn ranges(
     kafka: &Kafka,
-    mut ranges: SortedMap<Partition, Range<i64>>,
+    mut ranges: BTreeMap<Partition, Range<i64>>,
     patience: Duration,
     each: &mut dyn FnMut(&Partition, &Record),
-) -> Result<SortedMap<Partition, Failure>> {
-    let mut failures = SortedMap::new();
+) -> Result<BTreeMap<Partition, Failure>> {
+    let mut failures = BTreeMap::new();
     ranges.retain(|_, range| !range.is_empty());
     if ranges.is_empty() {
         return Ok(failures);

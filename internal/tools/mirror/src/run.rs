@@ -1,6 +1,9 @@
 //! `ottla mirror run`. Beside the copier, it works in rounds: topics, ACLs, stopped partitions, groups, and a report.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use ottla_cli_base::{
     failure::{Exit, Failure, Result},
@@ -10,7 +13,6 @@ use ottla_cli_base::{
     table::Format,
     terminal,
 };
-use ottla_lean::SortedMap;
 use tokio::{
     sync::{mpsc, oneshot},
     time::sleep,
@@ -78,7 +80,7 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         ready: Topics::new(),
         conflicts: Conflicts::default(),
         acls: CopiedAcls::default(),
-        groups: SortedMap::new(),
+        groups: BTreeMap::new(),
         share_settings: CopiedSettings::default(),
     };
     // The copier finishes its write and saves its progress, however the rounds end.
@@ -101,7 +103,7 @@ struct Rounds<'a> {
     ready: Topics,
     conflicts: Conflicts,
     acls: CopiedAcls,
-    groups: SortedMap<String, CopiedOffsets>,
+    groups: BTreeMap<String, CopiedOffsets>,
     share_settings: CopiedSettings,
 }
 

@@ -1,6 +1,6 @@
 //! The settings of copied topics.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc};
 
 use futures_util::future::join_all;
 use ottla_cli_base::{failure::Result, lookup::SCHEDULE_TARGET};
@@ -8,7 +8,6 @@ use ottla_client::{
     Error,
     admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},
 };
-use ottla_lean::SortedSet;
 
 use crate::{
     left_behind,
@@ -58,7 +57,7 @@ type Change<'a> = (&'a str, Option<&'a str>);
 
 /// Reads settings from the source. Topics with equal settings share their memory.
 #[derive(Default)]
-pub struct Reader(SortedSet<Rc<Settings>>);
+pub struct Reader(BTreeSet<Rc<Settings>>);
 
 impl Reader {
     /// The settings of these topics, in their order.

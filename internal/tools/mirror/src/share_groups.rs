@@ -1,11 +1,12 @@
 //! Reads and writes the start offsets of share groups as commits, so that `groups.rs` has one set of rules for all groups.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_cli_base::{lookup::Partition, terminal::quoted};
 use ottla_client::{
     Error, ErrorKind, Kafka,
     admin::{Commit, ShareGroupOffsets},
 };
-use ottla_lean::{SortedMap, SortedSet};
 
 use crate::{
     mirror::Mirror,
@@ -21,7 +22,7 @@ pub async fn write(
     mirror: &Mirror,
     group: &str,
     starts: &[(Partition, Commit)],
-) -> Result<SortedMap<Partition, Error>, Error> {
+) -> Result<BTreeMap<Partition, Error>, Error> {
     let starts = starts.iter().map(|((topic, number), it)| (topic.clone(), *number, it.offset));
     let results = mirror.target.admin().alter_share_group_offsets(group, starts).await?;
     Ok(results.into_iter().filter_map(|(topic, number, it)| Some(((topic, number), it.err()?))).collect())
@@ -34,7 +35,7 @@ pub fn as_commits(offsets: ShareGroupOffsets) -> Commits {
 /// Lets a group start at the beginning of the partitions that were added to its topics since its last fetch. The target
 /// cannot tell that they are new, and would skip their records.
 pub fn add_new_partitions(starts: &mut Commits, progresses: &Progresses) {
-    let topics = SortedSet::from_iter(starts.keys().map(|it| it.0.clone()));
+    let topics = BTreeSet::from_iter(starts.keys().map(|it| it.0.clone()));
     for (partition, progress) in progresses.iter().filter(|(it, _)| topics.contains(&it.0)) {
         starts.entry(partition.clone()).or_insert_with(|| commit(progress.source.start));
     }

@@ -3,14 +3,16 @@
 //! Behind the saved progress, the target may have records that the mirror wrote before a crash or a lost response. Each of
 //! them equals a record of the source near the mirror's position.
 
-use std::{collections::HashMap, ops::Range};
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::Range,
+};
 
 use ottla_cli_base::{
     failure::{Failure, Result},
     lookup::Partition,
 };
 use ottla_client::consumer::Record;
-use ottla_lean::SortedMap;
 
 use crate::{
     compare::content_hash,
@@ -40,7 +42,7 @@ pub async fn find(mirror: &Mirror, all: &mut Progresses) -> Result {
     let mut searches = unsaved_records(mirror, all).await?;
     loop {
         searches.retain(|partition, it| !it.unknown.is_empty() && all.contains_key(partition));
-        let ranges = SortedMap::from_iter(
+        let ranges = BTreeMap::from_iter(
             searches.iter_mut().filter_map(|(at, it)| Some((at.clone(), it.next_range(&all[at])?))),
         );
         if ranges.is_empty() {
@@ -73,10 +75,10 @@ pub async fn find(mirror: &Mirror, all: &mut Progresses) -> Result {
     Ok(())
 }
 
-async fn unsaved_records(mirror: &Mirror, all: &mut Progresses) -> Result<SortedMap<Partition, Search>> {
+async fn unsaved_records(mirror: &Mirror, all: &mut Progresses) -> Result<BTreeMap<Partition, Search>> {
     let unsure = Vec::from_iter(all.iter().filter(|(_, it)| it.conflict.is_none() && unsaved(it) > 0));
     let share = (RECORDS_MAX / unsure.len().max(1) as i64).max(1);
-    let (mut ranges, mut searches) = (SortedMap::new(), SortedMap::new());
+    let (mut ranges, mut searches) = (BTreeMap::new(), BTreeMap::new());
     for (partition, progress) in unsure {
         let (copy, end) = (progress.topic.copy_of(partition.1), progress.map.end());
         let start = end.target.max(progress.target.start);

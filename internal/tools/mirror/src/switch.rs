@@ -1,6 +1,9 @@
 //! `ottla mirror status`, `switch-group` and `switch`. They look only at the two clusters, so they work on any machine.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use ottla_cli_base::{
     context::Context,
@@ -10,7 +13,6 @@ use ottla_cli_base::{
     table::{Table, row},
     terminal,
 };
-use ottla_lean::SortedMap;
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -108,10 +110,10 @@ pub async fn finish(
     mirror: &Mirror,
     topics: &Topics,
     progresses: &Progresses,
-    groups: SortedMap<String, Offsets>,
+    groups: BTreeMap<String, Offsets>,
 ) -> Result {
     group_settings::switch(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
-    groups::copy_all(mirror, groups, progresses, &mut SortedMap::new(), Occasion::Switch).await?;
+    groups::copy_all(mirror, groups, progresses, &mut BTreeMap::new(), Occasion::Switch).await?;
     settings::copy(mirror, topics, &Topics::new(), true).await?;
     without_problems(mirror)?;
     transactions::copy(mirror).await
@@ -155,7 +157,7 @@ async fn try_group(mirror: &Mirror, group: &str) -> Attempt {
 }
 
 /// The ends of the source's partitions, and the offsets of its groups.
-type SourceState = (Vec<i64>, SortedMap<String, Offsets>);
+type SourceState = (Vec<i64>, BTreeMap<String, Offsets>);
 
 async fn try_all(
     mirror: &Mirror,

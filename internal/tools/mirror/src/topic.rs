@@ -1,15 +1,14 @@
 //! A copied topic, as the source and the target have it.
 
-use std::{rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use ottla_cli_base::lookup::Partition;
-use ottla_lean::SortedMap;
 
 /// The settings of a topic of the source.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 pub struct Settings {
     /// The settings to copy, each with its value and whether the topic sets it itself.
-    pub(crate) copied: SortedMap<String, (String, bool)>,
+    pub(crate) copied: BTreeMap<String, (String, bool)>,
     pub has_schedule: bool,
 }
 
@@ -28,7 +27,7 @@ impl Settings {
 }
 
 /// The selected topics by their names in the source.
-pub type Topics = SortedMap<Arc<str>, Rc<Topic>>;
+pub type Topics = BTreeMap<Arc<str>, Rc<Topic>>;
 
 /// A topic of the source, and its copy.
 pub struct Topic {

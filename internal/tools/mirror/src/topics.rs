@@ -1,13 +1,12 @@
 //! Finds the selected topics in both clusters, and creates the topics and partitions that the target lacks.
 
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 use ottla_cli_base::failure::{Failure, Result};
 use ottla_client::{
     ErrorKind,
     admin::{NewPartitions, NewTopic, TopicDescription},
 };
-use ottla_lean::SortedMap;
 
 use crate::{
     left_behind,
@@ -77,8 +76,8 @@ pub async fn create(mirror: &Mirror, topics: &Topics, replicas: Option<i16>) -> 
 }
 
 /// The names in the source, by the names in the target.
-async fn select(mirror: &Mirror) -> Result<SortedMap<String, String>> {
-    let mut names = SortedMap::new();
+async fn select(mirror: &Mirror) -> Result<BTreeMap<String, String>> {
+    let mut names = BTreeMap::new();
     for topic in mirror.source.admin().list_topics().await.map_err(in_source)? {
         left_behind::warn_of_mqtt(mirror, &topic.name);
         let Some(target) = mirror.selection.target_of(&topic.name).filter(|_| !topic.is_internal) else {

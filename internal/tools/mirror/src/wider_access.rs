@@ -1,5 +1,7 @@
 //! Finds the cases in which clients could do more in the target than in the source.
 
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+
 use ottla_cli_base::{
     acl_warnings::{OLD_BROKERS, describe, is_for_network},
     failure::{Exit, Failure, Result},
@@ -8,7 +10,6 @@ use ottla_client::{
     Admin, Error, ErrorKind,
     admin::{Acl, AclOperation, AclPattern, AclPermission, AclResourceType, ConfigResource},
 };
-use ottla_lean::{SortedMap, SortedSet};
 
 use crate::{
     mirror::{Mirror, in_source, in_target},
@@ -65,7 +66,7 @@ async fn allows_everyone(admin: &Admin) -> Result<Option<bool>> {
 }
 
 /// The reason why the target may not enforce one of these denials.
-pub fn ignored_denial(mirror: &Mirror, acls: &SortedSet<Acl>) -> Option<String> {
+pub fn ignored_denial(mirror: &Mirror, acls: &BTreeSet<Acl>) -> Option<String> {
     let is_ignored = |acl: &&Acl| acl.permission == AclPermission::Deny && is_for_network(acl);
     let acl = acls.iter().find(is_ignored).filter(|_| !mirror.keeps_offsets)?;
     Some(format!("the target may ignore the Deny in {}: {OLD_BROKERS}", describe(acl)))
@@ -76,11 +77,11 @@ pub fn ignored_denial(mirror: &Mirror, acls: &SortedSet<Acl>) -> Option<String> 
 pub fn grants_to_removed(
     new: &[Acl],
     withdrawn: &[Acl],
-    wanted: &SortedSet<Acl>,
-    current: &SortedSet<Acl>,
+    wanted: &BTreeSet<Acl>,
+    current: &BTreeSet<Acl>,
 ) -> Vec<(Acl, String)> {
     let is_grant = |acl: &&Acl| acl.permission == AclPermission::Allow;
-    let mut removed = SortedSet::from_iter(withdrawn.iter().map(|it| &it.principal));
+    let mut removed = BTreeSet::from_iter(withdrawn.iter().map(|it| &it.principal));
     for acl in wanted.iter().filter(is_grant).filter(|it| current.contains(it)) {
         removed.remove(&&acl.principal);
     }
@@ -91,8 +92,8 @@ pub fn grants_to_removed(
 }
 
 /// Those of the `new` ACLs that could grant more in the target, each with the reason. `copies` are the copied topics there.
-pub async fn grants(mirror: &Mirror, new: &[Acl], copies: &SortedSet<&str>) -> Result<Vec<(Acl, String)>> {
-    let (mut found, mut own) = (Vec::new(), SortedMap::new());
+pub async fn grants(mirror: &Mirror, new: &[Acl], copies: &BTreeSet<&str>) -> Result<Vec<(Acl, String)>> {
+    let (mut found, mut own) = (Vec::new(), BTreeMap::new());
     for acl in new.iter().filter(|it| it.permission == AclPermission::Allow) {
         if is_for_network(acl) {
             found.push((acl.clone(), format!("the source may ignore it: {OLD_BROKERS}")));
@@ -107,8 +108,8 @@ pub async fn grants(mirror: &Mirror, new: &[Acl], copies: &SortedSet<&str>) -> R
             kind if kind == AclResourceType::Topic || is_administrator => (AclResourceType::Topic, "topic"),
             _ => continue,
         };
-        if !own.contains_key(&kind) {
-            own.insert(kind, own_names(mirror, kind, copies).await?);
+        if let Entry::Vacant(entry) = own.entry(kind) {
+            entry.insert(own_names(mirror, kind, copies).await?);
         }
         let names = &own[&kind];
         let covered = match is_administrator || is_wildcard(acl) {
@@ -135,8 +136,8 @@ pub fn covers(acl: &Acl, name: &str) -> bool {
 async fn own_names(
     mirror: &Mirror,
     kind: AclResourceType,
-    copies: &SortedSet<&str>,
-) -> Result<SortedSet<String>> {
+    copies: &BTreeSet<&str>,
+) -> Result<BTreeSet<String>> {
     let mut own = names(&mirror.target.admin(), kind).await.map_err(in_target)?;
     if kind == AclResourceType::Topic {
         own.retain(|name| !copies.contains(&&**name) && !OF_BROKERS.iter().any(|it| name.starts_with(it)));
@@ -147,7 +148,7 @@ async fn own_names(
     Ok(own)
 }
 
-async fn names(admin: &Admin, kind: AclResourceType) -> Result<SortedSet<String>, Error> {
+async fn names(admin: &Admin, kind: AclResourceType) -> Result<BTreeSet<String>, Error> {
     let (names, mut failures) = match kind {
         AclResourceType::Topic => {
             let topics = admin.list_topics().await?;
@@ -159,7 +160,7 @@ async fn names(admin: &Admin, kind: AclResourceType) -> Result<SortedSet<String>
         }
         _ => match admin.list_transactions().await {
             Ok(listed) => (listed.transactions.into_iter().map(|it| it.id).collect(), listed.failures),
-            Err(error) => (SortedSet::new(), vec![(0, error)]),
+            Err(error) => (BTreeSet::new(), vec![(0, error)]),
         },
     };
     // Kafka before 3.0 lists no transactional ids.

@@ -1,6 +1,7 @@
 //! The steps after copying batches, which are the same in both directions.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::{LeaderEpoch, Marker, Outcome, ProducerInstance, TopicId};
 use ottla_storage_tools::offline::{GroupOffsets, LogWriter, WrittenLog};
 
@@ -9,7 +10,7 @@ use crate::{Job, Result, Summary, counted};
 /// The logs that have been copied.
 #[derive(Default)]
 pub(crate) struct Copied {
-    topics: SortedMap<TopicId, Vec<WrittenLog>>,
+    topics: BTreeMap<TopicId, Vec<WrittenLog>>,
     pub(crate) summary: Summary,
 }
 

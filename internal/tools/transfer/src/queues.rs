@@ -1,10 +1,9 @@
 //! Queues in an export. The export writes none of Kafka's records for share groups, because Kafka 3.9 must be able to start.
 //! Each share group gets a file with its start offsets instead, for Kafka's own tool.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use ottla_engine::settings::SCHEDULE_TARGET;
-use ottla_lean::SortedMap;
 use ottla_storage::ShareRow;
 use ottla_storage_tools::offline::{OfflineError, StoredData};
 
@@ -44,7 +43,7 @@ pub(crate) fn write_starts(job: &Job<'_>, source: &StoredData, copied: &Copied, 
 
 /// Warns about the records that wait for the exported topics, and for topics that do not exist. Returns whether there are any.
 pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<bool> {
-    let mut counts = SortedMap::<_, u64>::new();
+    let mut counts = BTreeMap::<_, u64>::new();
     for summary in source.routes()? {
         let Some(topic) = summary.route.topic().filter(|it| job.wants(it)) else { continue };
         *counts.entry((topic.clone(), summary.route.has_dead_letters())).or_default() += summary.records;
@@ -67,7 +66,7 @@ pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<bool> {
 /// Warns about the records that a schedule has not read yet, as behind an open transaction. They are not pending yet.
 /// Returns whether there are any.
 pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -> Result<bool> {
-    let (mut positions, mut has_any) = (SortedMap::new(), false);
+    let (mut positions, mut has_any) = (BTreeMap::new(), false);
     source.shares::<OfflineError>(|group, rows| {
         let rows = rows.iter().filter(|_| group.is_empty());
         positions.extend(rows.map(|it| ((it.key.partition.topic, it.key.partition.partition.0), it.start)));

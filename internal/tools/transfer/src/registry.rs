@@ -1,7 +1,8 @@
 //! The schema registry as the topic that Confluent's registry and Karapace read.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_engine::registry::rows::{Schema, SchemaHead, SettingsHead, VersionHead};
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_storage::{SchemaKey, TopicRow};
 use ottla_storage_tools::offline::{OfflineError, StoredData};
 use serde::de::DeserializeOwned;
@@ -21,10 +22,10 @@ type Version = (String, i32);
 pub(crate) struct StoredRegistry {
     /// The name of its topic in Kafka.
     pub(crate) topic: String,
-    versions: SortedMap<Version, VersionHead>,
+    versions: BTreeMap<Version, VersionHead>,
     /// The versions that each schema refers to.
-    references: SortedMap<i32, Vec<Version>>,
-    settings: SortedMap<String, SettingsHead>,
+    references: BTreeMap<i32, Vec<Version>>,
+    settings: BTreeMap<String, SettingsHead>,
     /// It counts the ids of permanently deleted schemas, and those that a backup has skipped.
     highest_id: i32,
 }
@@ -68,7 +69,7 @@ impl StoredRegistry {
         write: &mut dyn FnMut(&str, Value) -> Result<()>,
     ) -> Result<()> {
         // Karapace drops a Protobuf schema if a reference is already deleted. So such deletions come last.
-        let referenced = SortedSet::from_iter(self.references.values().flatten());
+        let referenced = BTreeSet::from_iter(self.references.values().flatten());
         let is_deleted = |version: &Version| self.versions.get(version).is_some_and(|head| head.deleted);
         let first = self.in_order().into_iter().map(|it| (it, is_deleted(it) && !referenced.contains(it)));
         let last = referenced.iter().filter(|it| is_deleted(it)).map(|it| (*it, true));
@@ -115,7 +116,7 @@ impl StoredRegistry {
 
     /// All versions, each after its references and after the earlier versions of its subject.
     fn in_order(&self) -> Vec<&Version> {
-        let (mut order, mut visited) = (Vec::new(), SortedSet::new());
+        let (mut order, mut visited) = (Vec::new(), BTreeSet::new());
         let mut stack = Vec::from_iter(self.versions.keys().rev().map(|version| (version, false)));
         while let Some((version, is_ready)) = stack.pop() {
             if is_ready {

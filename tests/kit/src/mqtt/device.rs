@@ -1,8 +1,6 @@
 //! A model of a client that keeps its side of a session. It publishes numbers, and subscribes to them.
 
-use std::net::SocketAddr;
-
-use ottla_lean::SortedSet;
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use super::client::{Client, Got, Hello, Message, PUBACK, PUBCOMP, PUBREC, PUBREL};
 
@@ -28,7 +26,7 @@ pub struct Device {
     /// Its unfinished messages in order: the packet id, and the number until PUBREC has come.
     unfinished: Vec<(u16, Option<u32>)>,
     /// The packet ids of the QoS 2 messages that it has got, until their PUBREL.
-    unreleased: SortedSet<u16>,
+    unreleased: BTreeSet<u16>,
     pub received: Vec<u32>,
 }
 

@@ -1,7 +1,7 @@
 //! A server with the API of S3 in memory, which imitates the habits of other stores. It checks no signatures.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     io::{self, BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
@@ -12,7 +12,6 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use md5::{Digest, Md5};
-use ottla_lean::SortedMap;
 use ottla_records::crc::crc32c_append;
 use ottla_storage::{Clock, SystemClock};
 use parking_lot::Mutex;
@@ -90,7 +89,7 @@ impl S3Mock {
     pub fn start(habits: Habits) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let store =
-            Store { habits, objects: SortedMap::new(), writes: 0, listings: 0, clock: SystemClock::new() };
+            Store { habits, objects: BTreeMap::new(), writes: 0, listings: 0, clock: SystemClock::new() };
         let mock =
             Self { address: listener.local_addr().expect("an address"), store: Arc::new(store.into()) };
         let store = mock.store.clone();
@@ -128,7 +127,7 @@ impl S3Mock {
 
 struct Store {
     habits: Habits,
-    objects: SortedMap<String, Object>,
+    objects: BTreeMap<String, Object>,
     writes: u64,
     listings: usize,
     clock: SystemClock,
@@ -258,7 +257,7 @@ impl Store {
         let start = request.field("continuation-token").map(Into::into).or(after.map(place));
         let below = self.objects.iter().filter(|(key, _)| key.starts_with(&request.fields["prefix"]));
         let placed = below.map(|(key, object)| (place(key), (key, object)));
-        let found = SortedMap::from_iter(placed.filter(|(place, _)| Some(place) > start.as_ref()));
+        let found = BTreeMap::from_iter(placed.filter(|(place, _)| Some(place) > start.as_ref()));
         let asked = request.field("max-keys").map_or(usize::MAX, |it| it.parse().expect("a number"));
         let count = asked.min(habits.page_keys.unwrap_or(1000));
         let mut xml = String::new();

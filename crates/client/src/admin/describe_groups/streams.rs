@@ -2,7 +2,6 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::streams_group_describe::{
     Assignment, DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
@@ -68,7 +67,7 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         });
         let mut all = Vec::from_iter(all.take(space));
         space -= all.len();
-        all.lean_sort();
+        all.sort();
         all
     };
     let mut members = Vec::from_iter(told.members.iter().map(|it| MemberDescription {
@@ -80,7 +79,7 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         assignment: partitions(&it.assignment),
         target_assignment: Some(partitions(&it.target_assignment)),
     }));
-    members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
+    members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
     GroupDescription {
         group_type: STREAMS.into(),
         protocol_type: STREAMS.into(),

@@ -3,7 +3,8 @@
 #[cfg(feature = "scram")]
 mod password;
 
-use ottla_lean::{LeanSort, SortedMap};
+use std::collections::BTreeMap;
+
 use ottla_protocol::messages::{
     alter_user_scram_credentials::{
         AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
@@ -84,7 +85,7 @@ impl Admin {
         };
         let told = self.kafka.call(Whom::Any, 0, &request, self.kafka.deadline(), judge).await?;
         let mut users = told.results.into_iter().map(user).collect::<Result<Vec<_>, _>>()?;
-        users.lean_sort_by(|one, other| one.name.cmp(&other.name));
+        users.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(users)
     }
 
@@ -103,10 +104,10 @@ impl Admin {
         let changes: Vec<_> = changes.into_iter().map(|change| (change.key, change.request)).collect();
         let order: Vec<Credential> = changes.iter().map(|(key, _)| key.clone()).collect();
         let (new, mut deletions): (Vec<_>, Vec<_>) =
-            SortedMap::from_iter(changes).into_iter().partition(|(_, request)| request.deletions.is_empty());
+            BTreeMap::from_iter(changes).into_iter().partition(|(_, request)| request.deletions.is_empty());
         let mut results =
-            SortedMap::from_iter(ask_all::<AlterUserScramCredentials>(&self.kafka, &[], new).await?);
-        let failed: SortedMap<_, _> = results
+            BTreeMap::from_iter(ask_all::<AlterUserScramCredentials>(&self.kafka, &[], new).await?);
+        let failed: BTreeMap<_, _> = results
             .iter()
             .filter_map(|((user, _), result)| Some((user.clone(), result.clone().err()?)))
             .collect();
@@ -126,7 +127,7 @@ fn user(told: DescribeUserScramCredentialsResult) -> Result<UserDescription, Err
         iterations: told.iterations,
     };
     let mut credentials: Vec<_> = told.credential_infos.iter().map(credential).collect();
-    credentials.lean_sort_by_key(|it| it.mechanism);
+    credentials.sort_by_key(|it| it.mechanism);
     Ok(UserDescription { name: told.user.into(), credentials })
 }
 

@@ -3,7 +3,7 @@
 //! Each value is checked when it is read. Combinations are checked when the client is built, because a builder
 //! may still add a callback.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
 
 use super::{Hidden, PasswordMechanism, Sasl, SecurityConfig, Tls, jaas, tls::Source};
 use crate::error::{Error, ErrorKind};
@@ -76,7 +76,7 @@ pub(crate) fn names() -> impl Iterator<Item = (&'static str, Key)> {
 
 /// The name and the value of each property that was given.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SecurityProperties(SortedMap<Key, (&'static str, Hidden<String>)>);
+pub(crate) struct SecurityProperties(BTreeMap<Key, (&'static str, Hidden<String>)>);
 
 impl SecurityProperties {
     /// Checks and stores a property. The error describes the fault.

@@ -1,9 +1,8 @@
 //! [`Sasl`]: a mechanism, and where its credentials come from.
 
-use std::{error, fmt, future::ready, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, error, fmt, future::ready, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use ottla_lean::SortedMap;
 
 use super::Hidden;
 
@@ -124,14 +123,14 @@ impl Sasl {
 pub struct Token {
     pub(crate) value: Hidden<String>,
     pub(crate) expires_in: Duration,
-    pub(crate) extensions: SortedMap<String, Hidden<String>>,
+    pub(crate) extensions: BTreeMap<String, Hidden<String>>,
 }
 
 impl Token {
     /// A token as the identity provider issued it. White space around it is ignored.
     pub fn new(value: impl AsRef<str>) -> Self {
         let value = Hidden(value.as_ref().trim().to_owned());
-        Self { value, expires_in: Duration::ZERO, extensions: SortedMap::new() }
+        Self { value, expires_in: Duration::ZERO, extensions: BTreeMap::new() }
     }
 
     /// How long the token is still valid. All connections share it for half of this time, or until a broker

@@ -1,8 +1,10 @@
 //! Divides the partitions of a classic group among its members. The group's leader runs this.
 
-use std::{iter, sync::Arc};
-
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    sync::Arc,
+};
 
 use super::racks::{Racks, Subscriber, reorder};
 use crate::{config::Assignor, consumer::partition::Key};
@@ -11,7 +13,7 @@ use crate::{config::Assignor, consumer::partition::Key};
 const CANDIDATES_MAX: usize = 512;
 
 /// The number of partitions of each topic.
-pub(super) type TopicSizes = SortedMap<Arc<str>, i32>;
+pub(super) type TopicSizes = BTreeMap<Arc<str>, i32>;
 
 /// The partitions of each member.
 pub(super) fn assign(
@@ -42,7 +44,7 @@ struct Topic {
 
 /// Topics with the same size and subscribers are divided alike, because programs join their records.
 fn range(topics: &[Topic], members: &[Subscriber], racks: &Racks, shares: &mut [Vec<Key>]) {
-    let mut classes = SortedMap::<_, Vec<&[Key]>>::new();
+    let mut classes = BTreeMap::<_, Vec<&[Key]>>::new();
     for Topic { partitions, subscribers } in topics {
         classes.entry((partitions.len(), subscribers)).or_default().push(partitions);
     }
@@ -80,8 +82,8 @@ fn cooperative_sticky(
 ) {
     // If several members claim a partition, the newest claim counts.
     let mut by_age: Vec<_> = members.iter().enumerate().collect();
-    by_age.lean_sort_by_key(|(_, member)| member.generation);
-    let mut owners = SortedMap::new();
+    by_age.sort_by_key(|(_, member)| member.generation);
+    let mut owners = BTreeMap::new();
     for (index, member) in by_age {
         owners.extend(member.owned.iter().map(|key| (key, index)));
     }
@@ -92,9 +94,9 @@ fn cooperative_sticky(
         });
     }
     // Topics with few subscribers go first, because they leave the least choice.
-    topics.lean_sort_by_key(|topic| topic.subscribers.len());
+    topics.sort_by_key(|topic| topic.subscribers.len());
     for topic in topics {
-        let mut by_load: SortedSet<_> =
+        let mut by_load: BTreeSet<_> =
             topic.subscribers.iter().map(|member| (shares[*member].len(), *member)).collect();
         for key in topic.partitions {
             let Some((load, member)) = by_load.pop_first() else { break };
@@ -114,11 +116,11 @@ fn cooperative_sticky(
 /// Lets members with the same subscription exchange the partitions that nobody reads yet, so that more are in their racks.
 fn exchange_new(
     members: &[Subscriber],
-    owners: &SortedMap<&Key, usize>,
+    owners: &BTreeMap<&Key, usize>,
     racks: &Racks,
     shares: &mut [Vec<Key>],
 ) {
-    let mut classes = SortedMap::<_, (Vec<Key>, Vec<usize>)>::new();
+    let mut classes = BTreeMap::<_, (Vec<Key>, Vec<usize>)>::new();
     for (member, share) in shares.iter_mut().enumerate() {
         let (keys, takers) = classes.entry(&members[member].topics).or_default();
         keys.extend(share.iter().filter(|key| !owners.contains_key(key)).cloned());
@@ -135,11 +137,11 @@ fn exchange_new(
 /// Moves partitions from the fullest members to those that have at least two fewer. Returns whether any moved.
 fn balance(
     members: &[Subscriber],
-    owners: &SortedMap<&Key, usize>,
+    owners: &BTreeMap<&Key, usize>,
     racks: &Racks,
     shares: &mut [Vec<Key>],
 ) -> bool {
-    let mut by_load: SortedSet<_> = shares.iter().map(Vec::len).zip(0_usize..).collect();
+    let mut by_load: BTreeSet<_> = shares.iter().map(Vec::len).zip(0_usize..).collect();
     let mut has_moved = false;
     while let Some((load, giver)) = by_load.pop_last() {
         let mut takers = by_load.iter().take_while(|(other, _)| other + 1 < load);
@@ -218,7 +220,7 @@ mod tests {
 
     /// One cooperative round. Returns how many partitions the members had to give up.
     fn round(members: &mut [Subscriber], sizes: &TopicSizes) -> usize {
-        let busy: SortedSet<Key> = members.iter().flat_map(|it| it.owned.clone()).collect();
+        let busy: BTreeSet<Key> = members.iter().flat_map(|it| it.owned.clone()).collect();
         let shares = assign(Assignor::CooperativeSticky, members, sizes);
         let mut revoked = 0;
         for (member, share) in members.iter_mut().zip(shares) {

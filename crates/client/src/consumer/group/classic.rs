@@ -4,6 +4,7 @@
 //! lacks some, it gives those up and joins once more, so that their new owners get them (KIP-429).
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     future::pending,
     sync::{
@@ -13,7 +14,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -58,8 +58,8 @@ struct Generation {
     /// The topics that the member subscribed to.
     topics: Vec<Arc<str>>,
     /// The partitions that the member owned when it joined. It may have lost them since.
-    claimed: SortedSet<Key>,
-    assigned: SortedSet<Key>,
+    claimed: BTreeSet<Key>,
+    assigned: BTreeSet<Key>,
     /// The topics that the member has divided. Empty unless it is the leader.
     divided: TopicSizes,
 }
@@ -122,7 +122,7 @@ async fn work(member: &Member, generation: &Generation, rebalance: &Notify) -> R
         () = until_resized(member, &generation.divided), if !generation.divided.is_empty() => {}
     }
     if member.config.assignors().any(|assignor| assignor != Assignor::CooperativeSticky) {
-        member.keep_only(&SortedSet::new()).await;
+        member.keep_only(&BTreeSet::new()).await;
     }
     Ok(())
 }
@@ -260,11 +260,10 @@ async fn join_once(member: &Member, is_traceable: &AtomicBool) -> Result<Option<
     if !is_accepted::<SyncGroupRequest>(member, synced.error_code)? {
         return Ok(None);
     }
-    let assigned: SortedSet<Key> = match ConsumerProtocolAssignment::from_versioned_bytes(&synced.assignment)
-    {
+    let assigned: BTreeSet<Key> = match ConsumerProtocolAssignment::from_versioned_bytes(&synced.assignment) {
         Ok((_, assignment)) => keys(&assignment.assigned_partitions).collect(),
         // The leader has left the member out.
-        Err(_) if synced.assignment.is_empty() => SortedSet::new(),
+        Err(_) if synced.assignment.is_empty() => BTreeSet::new(),
         Err(error) => {
             return Err(Error::because(
                 ErrorKind::DataCorruption,
@@ -328,9 +327,9 @@ async fn lead(
     let assignor = assignor.ok_or_else(unknown)?;
     // As in Java, static members come first and in a fixed order. So they keep their partitions under new member ids.
     let mut all: Vec<_> = joined.members.iter().collect();
-    all.lean_sort_by_key(|it| (it.group_instance_id.is_none(), &it.group_instance_id, &it.member_id));
+    all.sort_by_key(|it| (it.group_instance_id.is_none(), &it.group_instance_id, &it.member_id));
     let subscribers: Vec<Subscriber> = all.iter().copied().map(subscriber).collect();
-    let topics: SortedSet<_> = subscribers.iter().flat_map(|it| &it.topics).collect();
+    let topics: BTreeSet<_> = subscribers.iter().flat_map(|it| &it.topics).collect();
     let sizes = sizes(member, topics.into_iter().cloned().collect()).await?;
     let mut assignments = Vec::new();
     // A static leader that returns only watches the topics (KIP-814).

@@ -3,9 +3,14 @@
 //! Every heartbeat has all fields. So the coordinator always answers with the whole assignment, and a lost response loses
 //! nothing.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    future::pending,
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{
     ErrorCode, Str, Uuid,
     messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, TopicPartitions},
@@ -28,7 +33,7 @@ use crate::{
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Partitions by topic id.
-type Assignment = SortedMap<[u8; 16], SortedSet<i32>>;
+type Assignment = BTreeMap<[u8; 16], BTreeSet<i32>>;
 
 /// Joins, and joins again whenever the member is expelled.
 pub(super) async fn run(member: &Member) -> Result<Infallible, Error> {
@@ -141,7 +146,7 @@ async fn reconcile(
     mut targets: watch::Receiver<Assignment>,
     held: &watch::Sender<Assignment>,
 ) -> Result<Infallible, Error> {
-    let mut names = SortedMap::new();
+    let mut names = BTreeMap::new();
     loop {
         let target = targets.borrow_and_update().clone();
         names.retain(|id, _| target.contains_key(id));
@@ -165,7 +170,7 @@ async fn reconcile(
 async fn acquire(
     member: &Member,
     target: &Assignment,
-    names: &mut SortedMap<[u8; 16], Arc<str>>,
+    names: &mut BTreeMap<[u8; 16], Arc<str>>,
 ) -> Result<(), Error> {
     let kafka = &member.kafka;
     for failures in 0.. {
@@ -190,7 +195,7 @@ async fn acquire(
 }
 
 /// The partitions of the topics whose names are known.
-fn keys(assignment: &Assignment, names: &SortedMap<[u8; 16], Arc<str>>) -> SortedSet<Key> {
+fn keys(assignment: &Assignment, names: &BTreeMap<[u8; 16], Arc<str>>) -> BTreeSet<Key> {
     let topics = assignment.iter().filter_map(|(id, partitions)| Some((names.get(id)?, partitions)));
     topics
         .flat_map(|(topic, all)| all.iter().map(|&partition| Key { topic: topic.clone(), partition }))

@@ -3,9 +3,15 @@
 //! Invariant: the member commits a partition only while it owns it. It hands a partition over only after the reader has
 //! stopped reading it.
 
-use std::{convert::Infallible, future::pending, mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    future::pending,
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{ErrorCode, Str};
 use parking_lot::Mutex;
 use tokio::{
@@ -66,7 +72,7 @@ pub(super) struct Member {
     topics: watch::Sender<Option<Vec<Arc<str>>>>,
     number: u64,
     mailbox: Arc<Mailbox>,
-    owned: Mutex<SortedMap<Key, Arc<Progress>>>,
+    owned: Mutex<BTreeMap<Key, Arc<Progress>>>,
     /// Held during a commit, so that an older one cannot overtake a newer one.
     committing: tokio::sync::Mutex<()>,
     health: Mutex<Health>,
@@ -293,18 +299,18 @@ impl Member {
         (identity.member_id, identity.generation) = (member_id.detached(), generation);
     }
 
-    pub(super) fn owned(&self) -> SortedSet<Key> {
+    pub(super) fn owned(&self) -> BTreeSet<Key> {
         self.owned.lock().keys().cloned().collect()
     }
 
     /// Starts reading those of these partitions that are new. If this is dropped, none of them is owned.
-    pub(super) async fn acquire(&self, partitions: &SortedSet<Key>) -> Result<(), Error> {
+    pub(super) async fn acquire(&self, partitions: &BTreeSet<Key>) -> Result<(), Error> {
         let new: Vec<_> = partitions.difference(&self.owned()).map(Key::to_pair).collect();
         if new.is_empty() {
             return Ok(());
         }
         let mut retries = self.retries("fetching committed offsets");
-        let topics: SortedSet<_> = new.iter().map(|(topic, _)| topic.clone()).collect();
+        let topics: BTreeSet<_> = new.iter().map(|(topic, _)| topic.clone()).collect();
         let topics: Vec<_> = topics.into_iter().collect();
         let (cluster, committed) = loop {
             // The ids come first. So a commit of a deleted topic never gets the id of its successor.
@@ -334,7 +340,7 @@ impl Member {
     }
 
     /// Hands over all other partitions: waits for the reader, and commits.
-    pub(super) async fn keep_only(&self, kept: &SortedSet<Key>) {
+    pub(super) async fn keep_only(&self, kept: &BTreeSet<Key>) {
         let others: Vec<Key> = self.owned().difference(kept).cloned().collect();
         if others.is_empty() {
             return;

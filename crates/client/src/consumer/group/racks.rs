@@ -1,19 +1,21 @@
 //! Gives partitions to members in the racks of their replicas (KIP-881). Racks never change how many partitions a member gets.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_protocol::messages::metadata::MetadataResponse;
 
 use crate::consumer::partition::Key;
 
 /// The racks in which each partition has a replica.
 #[derive(Debug, Default)]
-pub(super) struct Racks(pub(super) SortedMap<Key, Vec<Arc<str>>>);
+pub(super) struct Racks(pub(super) BTreeMap<Key, Vec<Arc<str>>>);
 
 impl Racks {
     pub(super) fn of(metadata: &MetadataResponse) -> Self {
-        let brokers: SortedMap<i32, Arc<str>> =
+        let brokers: BTreeMap<i32, Arc<str>> =
             metadata.brokers.iter().filter_map(|it| Some((it.node_id, it.rack.as_deref()?.into()))).collect();
         let mut racks = Self::default();
         for told in metadata.topics.iter().filter(|_| !brokers.is_empty()) {
@@ -39,22 +41,22 @@ impl Racks {
     }
 
     /// The racks that have a replica of each of these partitions.
-    pub(super) fn common<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> SortedSet<&str> {
+    pub(super) fn common<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> BTreeSet<&str> {
         let racks = keys
             .into_iter()
-            .map(|key| self.0.get(key).into_iter().flatten().map(|it| &**it).collect::<SortedSet<&str>>());
+            .map(|key| self.0.get(key).into_iter().flatten().map(|it| &**it).collect::<BTreeSet<&str>>());
         racks.reduce(|one, other| &one & &other).unwrap_or_default()
     }
 }
 
 /// Reorders the owners of some partitions, if more owners are then in one of the racks that their partition `wants`.
-pub(super) fn reorder(owners: &mut Vec<usize>, wants: &[SortedSet<&str>], members: &[Subscriber]) {
+pub(super) fn reorder(owners: &mut Vec<usize>, wants: &[BTreeSet<&str>], members: &[Subscriber]) {
     let rack = |member: usize| members[member].rack.as_deref();
-    let mut free = SortedMap::<_, VecDeque<usize>>::new();
+    let mut free = BTreeMap::<_, VecDeque<usize>>::new();
     owners.iter().for_each(|owner| free.entry(rack(*owner)).or_default().push_back(*owner));
     // Partitions with few racks go first, because they leave the least choice.
     let mut order = Vec::from_iter(0..owners.len());
-    order.lean_sort_by_key(|at| wants[*at].len());
+    order.sort_by_key(|at| wants[*at].len());
     let mut chosen = vec![None; owners.len()];
     for at in order {
         let roomiest = wants[at].iter().max_by_key(|rack| free.get(&Some(**rack)).map(VecDeque::len));
@@ -73,7 +75,7 @@ pub(super) fn reorder(owners: &mut Vec<usize>, wants: &[SortedSet<&str>], member
 /// A member, as the leader sees it.
 #[derive(Clone, Debug)]
 pub(super) struct Subscriber {
-    pub(super) topics: SortedSet<Arc<str>>,
+    pub(super) topics: BTreeSet<Arc<str>>,
     /// The partitions that it is still reading.
     pub(super) owned: Vec<Key>,
     /// The generation in which it got them.

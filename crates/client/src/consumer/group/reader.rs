@@ -1,6 +1,7 @@
 //! [`GroupConsumer`]: the public interface of a member.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     future::poll_fn,
     pin::Pin,
@@ -10,7 +11,6 @@ use std::{
 };
 
 use futures_util::Stream;
-use ottla_lean::SortedMap;
 use tokio::sync::oneshot;
 
 use super::{
@@ -56,7 +56,7 @@ type Callback = Box<dyn FnMut(&Rebalance) + Send>;
 pub struct GroupConsumer {
     pub(super) consumer: Consumer,
     pub(super) member: Handle,
-    pub(super) partitions: SortedMap<Key, Arc<Progress>>,
+    pub(super) partitions: BTreeMap<Key, Arc<Progress>>,
     /// The partitions that were announced as `Revoking`. The background work waits until the sender is dropped.
     revoking: Option<(Vec<Key>, oneshot::Sender<()>)>,
     on_rebalance: Option<Callback>,
@@ -69,7 +69,7 @@ impl GroupConsumer {
         Ok(Self {
             consumer,
             member,
-            partitions: SortedMap::new(),
+            partitions: BTreeMap::new(),
             revoking: None,
             on_rebalance: None,
             ended: None,
@@ -375,7 +375,7 @@ impl fmt::Debug for GroupConsumer {
 }
 
 /// Checks that no partition was taken away before its acknowledged records were committed.
-fn check_committed(partitions: &SortedMap<Key, Arc<Progress>>) -> Result<(), Error> {
+fn check_committed(partitions: &BTreeMap<Key, Arc<Progress>>) -> Result<(), Error> {
     if partitions.values().any(|progress| progress.is_revoked() && progress.to_commit().is_some()) {
         return Err(has_lost_partitions());
     }

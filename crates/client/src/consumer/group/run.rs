@@ -3,7 +3,7 @@
 //! Invariant: a record is acknowledged only when it and all earlier records of its partition are finished.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     fmt,
     future::{IntoFuture, pending, poll_fn},
     pin::{Pin, pin},
@@ -17,7 +17,6 @@ use futures_util::{
     future::{BoxFuture, Join, Ready, join, ready},
     stream::FuturesUnordered,
 };
-use ottla_lean::SortedMap;
 use tokio::time::{Instant, Sleep};
 
 use super::reader::GroupConsumer;
@@ -133,7 +132,7 @@ where
             self.member.finish_revoking();
             let mut scheduler = Scheduler {
                 run: self,
-                work_by_partition: SortedMap::new(),
+                work_by_partition: BTreeMap::new(),
                 running: FuturesUnordered::new(),
                 retries: Vec::new(),
             };
@@ -158,7 +157,7 @@ impl<H, E> fmt::Debug for Run<'_, H, E> {
 struct Scheduler<'a, H, F: Future, E> {
     run: Run<'a, H, E>,
     /// The partitions with work. There are at most `concurrency`, because each new one needs a free handler.
-    work_by_partition: SortedMap<Key, PartitionWork>,
+    work_by_partition: BTreeMap<Key, PartitionWork>,
     running: FuturesUnordered<Join<F, Ready<Job>>>,
     retries: Vec<(Pin<Box<Sleep>>, Job)>,
 }

@@ -1,8 +1,7 @@
 //! The topics that a member wants to read.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_lean::SortedSet;
 use regex_lite::Regex;
 
 use crate::{
@@ -49,7 +48,7 @@ impl Subscription {
 pub(in crate::consumer) fn topic_names<N: AsRef<str>>(
     names: impl IntoIterator<Item = N>,
 ) -> Result<Vec<Arc<str>>, Error> {
-    let names: SortedSet<Arc<str>> = names.into_iter().map(|name| name.as_ref().into()).collect();
+    let names: BTreeSet<Arc<str>> = names.into_iter().map(|name| name.as_ref().into()).collect();
     let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
     let fault = match names.iter().find(|name| name.is_empty() || !name.chars().all(is_legal)) {
         Some(name) => {

@@ -2,9 +2,8 @@
 //!
 //! Only the newest brokers take commits by topic id. Otherwise the client asks the coordinator which topics have the names now.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode,
     messages::metadata::{MetadataRequest, MetadataRequestTopic},
@@ -17,7 +16,7 @@ pub(super) const NO_CREATION_FROM: i16 = 4;
 
 /// The ids that some topics must have in a commit.
 pub(super) struct TopicIds {
-    ids: SortedMap<Arc<str>, Result<[u8; 16], ErrorCode>>,
+    ids: BTreeMap<Arc<str>, Result<[u8; 16], ErrorCode>>,
     /// Whether the ids are those of the offsets, so that the commit must carry them. Otherwise they come from the coordinator.
     pub(super) are_unchecked: bool,
 }
@@ -28,7 +27,7 @@ impl TopicIds {
         coordinator: &Coordinator,
         topics: &[(Arc<str>, [u8; 16])],
     ) -> Result<Self, Error> {
-        let ids: SortedMap<_, _> = topics.iter().map(|(name, id)| (name.clone(), Ok(*id))).collect();
+        let ids: BTreeMap<_, _> = topics.iter().map(|(name, id)| (name.clone(), Ok(*id))).collect();
         // A commit has one id for all partitions of a topic.
         let is_known = |(name, id): &(Arc<str>, [u8; 16])| *id != NO_ID && ids.get(name) == Some(&Ok(*id));
         if coordinator.commits_by_id() && topics.iter().all(is_known) {
@@ -43,7 +42,7 @@ impl TopicIds {
         topics: &[(Arc<str>, [u8; 16])],
     ) -> Result<Self, Error> {
         let names = topics.iter().filter(|(_, id)| *id != NO_ID).map(|(name, _)| name.clone());
-        let mut ids: SortedMap<_, _> =
+        let mut ids: BTreeMap<_, _> =
             names.map(|name| (name, Err(ErrorCode::UNKNOWN_SERVER_ERROR))).collect();
         if ids.is_empty() {
             return Ok(Self { ids, are_unchecked: false });

@@ -3,7 +3,6 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::share_fetch::AcquiredRecords;
 use tokio::time::Instant;
 
@@ -46,7 +45,7 @@ impl Acquired {
         slots: Option<FetchSlots>,
     ) -> Option<Self> {
         ranges.retain(|it| (0..=it.last_offset).contains(&it.first_offset));
-        ranges.lean_sort_by_key(|it| it.first_offset);
+        ranges.sort_by_key(|it| it.first_offset);
         let start = Position::at(ranges.first()?.first_offset);
         let batches = complete(batches, start);
         let end = batches.next.offset;

@@ -3,9 +3,13 @@
 //! An acknowledgement belongs to the session that has acquired its record. It is sent at most once, and fails if that
 //! session has ended. A session fetches only after it has sent its acknowledgements, so they cannot pile up.
 
-use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_protocol::{FAILURE_NOTES, TaggedFields};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
@@ -63,7 +67,7 @@ pub(super) struct SharedLedger {
 }
 
 pub(super) struct Ledger {
-    pub(super) leaders: SortedMap<i32, Leader>,
+    pub(super) leaders: BTreeMap<i32, Leader>,
     /// The records that wait for the reader, from at most one response of each leader.
     pub(super) arrived: VecDeque<Acquired>,
     /// The error that the reader gets next.
@@ -79,7 +83,7 @@ pub(super) struct Ledger {
     /// The number of acknowledgements so far.
     pub(super) count: u64,
     /// For each partition with finished acknowledgements since the last commit: the first failure, if any.
-    pub(super) results: SortedMap<Key, Result<(), Error>>,
+    pub(super) results: BTreeMap<Key, Result<(), Error>>,
     /// The numbers of records whose outcomes the brokers have confirmed.
     pub(super) accepted: u64,
     pub(super) rejected: u64,
@@ -92,7 +96,7 @@ pub(super) struct Leader {
     /// The cluster that it belongs to.
     pub(super) incarnation: Incarnation,
     /// The assigned partitions that it leads.
-    pub(super) partitions: SortedMap<PartitionId, Key>,
+    pub(super) partitions: BTreeMap<PartitionId, Key>,
     /// Identifies the current session. It has clones while the member holds records of that session.
     pub(super) session: Arc<()>,
     /// The acknowledgements that are not sent yet, and those without a response.
@@ -118,15 +122,15 @@ impl Leader {
 pub(super) struct Acks {
     /// The number and the time of the first one.
     pub(super) first: Option<(u64, Instant)>,
-    pub(super) partitions: SortedMap<PartitionId, PartitionAcks>,
+    pub(super) partitions: BTreeMap<PartitionId, PartitionAcks>,
 }
 
 pub(super) struct PartitionAcks {
     pub(super) key: Key,
     outcomes: Vec<Span>,
-    renewals: SortedSet<i64>,
+    renewals: BTreeSet<i64>,
     /// The accepts whose locks have expired.
-    late: SortedSet<i64>,
+    late: BTreeSet<i64>,
     /// The value of the field `FAILURE_NOTES`.
     notes: Vec<u8>,
 }
@@ -134,7 +138,7 @@ pub(super) struct PartitionAcks {
 impl SharedLedger {
     pub(super) fn new() -> Arc<Self> {
         let ledger = Ledger {
-            leaders: SortedMap::new(),
+            leaders: BTreeMap::new(),
             arrived: VecDeque::new(),
             error: None,
             wants_records: false,
@@ -143,7 +147,7 @@ impl SharedLedger {
             is_closing: false,
             has_ended: false,
             count: 0,
-            results: SortedMap::new(),
+            results: BTreeMap::new(),
             accepted: 0,
             rejected: 0,
             log: OncePerMinute::default(),
@@ -275,8 +279,8 @@ impl Acks {
         let new = || PartitionAcks {
             key: origin.key.clone(),
             outcomes: Vec::new(),
-            renewals: SortedSet::new(),
-            late: SortedSet::new(),
+            renewals: BTreeSet::new(),
+            late: BTreeSet::new(),
             notes: Vec::new(),
         };
         let partition = self.partitions.entry(origin.id).or_insert_with(new);
@@ -299,10 +303,10 @@ impl Acks {
     }
 
     /// The outcomes of each partition, as brokers demand them: ascending, and each offset once.
-    pub(super) fn outcomes(&self) -> SortedMap<PartitionId, Vec<Span>> {
+    pub(super) fn outcomes(&self) -> BTreeMap<PartitionId, Vec<Span>> {
         self.spans(|partition| {
             let (mut spans, mut next) = (partition.outcomes.clone(), 0);
-            spans.lean_sort_by_key(|it| it.first);
+            spans.sort_by_key(|it| it.first);
             // The member can get a record again while the program still has the earlier delivery.
             spans.retain_mut(|span| {
                 span.first = span.first.max(next);
@@ -314,18 +318,18 @@ impl Acks {
     }
 
     /// The renewals of each partition.
-    pub(super) fn renewals(&self) -> SortedMap<PartitionId, Vec<Span>> {
+    pub(super) fn renewals(&self) -> BTreeMap<PartitionId, Vec<Span>> {
         let span = |offset| Span { first: offset, last: offset, outcome: Outcome::Renew };
         self.spans(|partition| partition.renewals.iter().copied().map(span).collect())
     }
 
     /// The late accepts of each partition.
-    pub(super) fn late_accepts(&self) -> SortedMap<PartitionId, Vec<Span>> {
+    pub(super) fn late_accepts(&self) -> BTreeMap<PartitionId, Vec<Span>> {
         let span = |offset| Span { first: offset, last: offset, outcome: Outcome::Accept };
         self.spans(|partition| partition.late.iter().copied().map(span).collect())
     }
 
-    fn spans(&self, of: impl Fn(&PartitionAcks) -> Vec<Span>) -> SortedMap<PartitionId, Vec<Span>> {
+    fn spans(&self, of: impl Fn(&PartitionAcks) -> Vec<Span>) -> BTreeMap<PartitionId, Vec<Span>> {
         self.partitions.iter().map(|(id, it)| (*id, of(it))).filter(|(_, it)| !it.is_empty()).collect()
     }
 }

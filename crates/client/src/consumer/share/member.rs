@@ -2,10 +2,13 @@
 //!
 //! Locks belong to sessions, and not to the membership. So a member that is expelled keeps its records, and joins again.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_lean::{LeanSort, SortedMap, boxed, map::Entry};
 use ottla_protocol::{
     ErrorCode, Str, Uuid,
     messages::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse},
@@ -86,7 +89,6 @@ impl Member {
     }
 
     /// Runs until the consumer is closed.
-    #[boxed]
     pub(super) async fn run(self) {
         let (mut sessions, mut has_joined) = (FuturesUnordered::new(), false);
         let serving = async {
@@ -202,7 +204,7 @@ impl Member {
     }
 
     fn assign(&self, mut partitions: Vec<PartitionId>) {
-        partitions.lean_sort();
+        partitions.sort();
         let mut assignment = self.assignment.lock();
         if *assignment != partitions {
             *assignment = partitions;
@@ -229,7 +231,7 @@ impl Member {
         let known = self.topics.iter().filter_map(|it| Some((cluster.topics.get(it)?.as_ref().ok()?.id, it)));
         // The assignment of a replaced cluster has no leaders.
         let known = known.filter(|_| cluster.incarnation == self.coordinator.incarnation());
-        let (names, assignment): (SortedMap<_, _>, _) = (known.collect(), self.assignment.lock().clone());
+        let (names, assignment): (BTreeMap<_, _>, _) = (known.collect(), self.assignment.lock().clone());
         let (mut new_leaders, mut is_complete) = (Vec::new(), true);
         self.shared.change(|ledger| {
             for (broker, leader) in &mut ledger.leaders {

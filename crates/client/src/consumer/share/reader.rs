@@ -2,7 +2,6 @@
 
 use std::{fmt, mem, sync::Arc};
 
-use ottla_lean::LeanSort;
 use tokio::time::Instant;
 
 use super::{acquired::Acquired, ledger::SharedLedger, member::Member, record::ShareRecord};
@@ -210,7 +209,7 @@ impl ShareConsumer {
         let ledger = self.shared.ledger.lock();
         let keys = ledger.leaders.values().flat_map(|it| it.partitions.values());
         let mut partitions: Vec<_> = keys.map(|key| key.to_pair()).collect();
-        partitions.lean_sort();
+        partitions.sort();
         partitions
     }
 

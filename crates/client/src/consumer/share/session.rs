@@ -3,10 +3,15 @@
 //! A session has its own connection. After any failure of a whole request it drops that connection, which makes the broker
 //! take back all of the session's records.
 
-use std::{mem, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::maybe_done;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{
     ErrorCode, Records, Str, Uuid,
     messages::{
@@ -58,7 +63,7 @@ const FRAMING: usize = 64 << 10;
 const FRAMING_OF_PARTITION: usize = 512;
 const FRAMING_OF_RECORD: usize = 20;
 
-type Spans = SortedMap<PartitionId, Vec<Span>>;
+type Spans = BTreeMap<PartitionId, Vec<Span>>;
 
 pub(super) struct Session<'a> {
     member: &'a Member,
@@ -68,7 +73,7 @@ pub(super) struct Session<'a> {
     /// The epoch of the next request.
     epoch: i32,
     /// The partitions that the broker fetches from in this session.
-    named: SortedSet<PartitionId>,
+    named: BTreeSet<PartitionId>,
     failures: u32,
     /// No fetch starts before this time.
     rests_until: Instant,
@@ -103,7 +108,7 @@ impl<'a> Session<'a> {
             purpose: Purpose::Fetch(next_number()),
             connection: None,
             epoch: OPENS,
-            named: SortedSet::new(),
+            named: BTreeSet::new(),
             failures: 0,
             rests_until: Instant::now(),
             log: FailureLog::default(),
@@ -280,7 +285,7 @@ impl<'a> Session<'a> {
 
     fn fetch_request(
         &mut self,
-        assigned: &SortedMap<PartitionId, Key>,
+        assigned: &BTreeMap<PartitionId, Key>,
         outcomes: &Spans,
         wait: Duration,
         bytes: usize,
@@ -302,7 +307,7 @@ impl<'a> Session<'a> {
         let forget = |(topic_id, partitions)| ForgottenTopic { topic_id, partitions, ..Default::default() };
         // The broker remembers the partitions of a session.
         let new = assigned.keys().filter(|id| !self.named.contains(id));
-        let named: SortedSet<_> = new.chain(outcomes.keys()).collect();
+        let named: BTreeSet<_> = new.chain(outcomes.keys()).collect();
         // An acknowledgement adds its partition to the session, even if that is no longer assigned.
         let mut forgotten = mem::replace(&mut self.named, assigned.keys().copied().collect());
         forgotten.extend(outcomes.keys());
@@ -399,7 +404,7 @@ impl<'a> Session<'a> {
     }
 
     fn note_results(&self, sent: &Spans, told: Vec<(PartitionId, ErrorCode, Option<Str>)>) {
-        let told: SortedMap<_, _> = told.into_iter().map(|(id, code, reason)| (id, (code, reason))).collect();
+        let told: BTreeMap<_, _> = told.into_iter().map(|(id, code, reason)| (id, (code, reason))).collect();
         for (id, spans) in sent {
             let Some(key) = self.leader(|it| Some(it.sent.partitions.get(id)?.key.clone())) else { continue };
             let doing = || format!("acknowledging records of {key}");
@@ -469,7 +474,7 @@ impl<'a> Session<'a> {
     fn fail(&mut self, error: Error) {
         let (member, too_long) = (self.member, TooLong::find(&error));
         self.disconnect();
-        (self.epoch, self.named) = (OPENS, SortedSet::new());
+        (self.epoch, self.named) = (OPENS, BTreeSet::new());
         self.back_off(true);
         let Some(bytes) = too_long.and_then(|it| usize::try_from(it.length).ok()) else {
             member.shared.change(|ledger| ledger.end_session(self.broker, &error));
@@ -525,7 +530,7 @@ async fn until(time: Instant) {
 }
 
 fn by_topic<'a, T>(all: impl Iterator<Item = (&'a PartitionId, T)>) -> impl Iterator<Item = (Uuid, Vec<T>)> {
-    let mut topics = SortedMap::<_, Vec<T>>::new();
+    let mut topics = BTreeMap::<_, Vec<T>>::new();
     for ((topic, _), value) in all {
         topics.entry(*topic).or_default().push(value);
     }

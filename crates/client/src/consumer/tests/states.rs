@@ -1,8 +1,7 @@
 //! Tests which partitions the consumer fetches from each broker, and how it processes responses.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use ottla_lean::SortedMap;
 use tokio::time::Instant;
 
 use super::*;
@@ -54,7 +53,7 @@ impl TestConsumer {
         let led = |partition: i32| (partition, Leadership { leader: Some(leader(partition)), epoch });
         let topic = Topic { id: [1; 16], partitions: (0..100).map(led).collect() };
         let broker = |id: i32| (id, Broker { address: Address::new("localhost", 1), rack: None });
-        let topics = SortedMap::from([(Arc::from("orders"), Ok(topic))]);
+        let topics = BTreeMap::from([(Arc::from("orders"), Ok(topic))]);
         let cluster = Cluster { brokers: (0..100).map(broker).collect(), topics, ..Cluster::default() };
         self.state.refreshed(Some(Arc::new(cluster)), self.now);
     }

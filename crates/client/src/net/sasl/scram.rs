@@ -7,11 +7,10 @@ use hmac::{
     KeyInit, Mac, SimpleHmac,
     digest::{Digest, block_api::BlockSizeUser},
 };
-use ottla_lean::task::spawn_blocking;
 use ottla_protocol::ErrorCode;
 use pbkdf2::pbkdf2_hmac_array;
 use sha2::{Sha256, Sha512};
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, task::spawn_blocking};
 
 use super::{Dialogue, challenge::Challenge, refused};
 use crate::{

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use ottla_lean::boxed;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Authenticator;
@@ -36,7 +35,6 @@ impl Session {
     }
 
     /// Renews the session on a connection without pending requests. `None` if the new one has no end.
-    #[boxed]
     pub(in crate::net) async fn renew(
         self,
         sasl: &Authenticator,

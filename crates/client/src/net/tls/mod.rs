@@ -7,7 +7,6 @@ mod verifier;
 
 use std::{fmt, io, sync::Arc};
 
-use ottla_lean::task::spawn_blocking;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, RootCertStore,
     client::Resumption,
@@ -16,7 +15,7 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
     version::TLS13,
 };
-use tokio::{sync::Mutex, time::Instant};
+use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
 use tokio_rustls::TlsConnector;
 
 use self::{

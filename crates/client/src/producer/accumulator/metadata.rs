@@ -1,6 +1,6 @@
 //! Applies new metadata, and decides when more is needed.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
 
 use super::*;
 use crate::net::cluster_id;
@@ -225,7 +225,7 @@ impl Accumulator {
 
     /// The topics with pending records, and those that got records since the last call.
     pub(crate) fn topics_in_use(&mut self) -> Vec<Arc<str>> {
-        let mut in_use: SortedSet<usize> =
+        let mut in_use: BTreeSet<usize> =
             self.slots.iter().filter(|slot| slot.bytes > 0).map(|slot| slot.topic).collect();
         for (at, topic) in self.topics.iter_mut().enumerate() {
             if mem::take(&mut topic.is_in_use) || !topic.pending.is_empty() {

@@ -27,13 +27,12 @@ mod topic;
 mod transaction;
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     mem,
     sync::Arc,
     time::Duration,
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::ErrorCode;
 use ottla_records::{BatchHeader, TimestampMs};
 
@@ -91,7 +90,7 @@ pub(crate) struct Accumulator {
     topics: Vec<Topic>,
     by_name: HashMap<Arc<str>, usize>,
     /// Topics that records wait for: the topic itself is unknown, or a partition that a record names.
-    unknown: SortedSet<usize>,
+    unknown: BTreeSet<usize>,
     /// When brokers were last asked about missing topics that no record waits for any more.
     forgotten: HashMap<Arc<str>, RefreshSchedule>,
     /// Unused indexes in `topics`.
@@ -99,13 +98,13 @@ pub(crate) struct Accumulator {
     /// The topic of the last record. The next record often has the same.
     last_topic: usize,
     slots: Vec<Slot>,
-    queues: SortedMap<Route, BrokerQueue>,
+    queues: BTreeMap<Route, BrokerQueue>,
     /// Slots that wait for a new identity, or until they are part of the transaction.
     parked: Vec<usize>,
     /// Stalled slots that were not logged yet, each with its last error.
-    stalls_to_log: SortedMap<usize, Error>,
+    stalls_to_log: BTreeMap<usize, Error>,
     /// When to look at a slot again. There is at most one entry per slot.
-    timers: SortedSet<(Duration, usize)>,
+    timers: BTreeSet<(Duration, usize)>,
     /// When the driver will call `tick` without being woken.
     looks_at: Duration,
     /// Incremented whenever a broker or a partition may have become reachable or unreachable.
@@ -224,7 +223,7 @@ pub(crate) enum Ended {
     /// Retrying cannot help.
     Failed(Written, Error),
     /// The broker refused the batch because of these records, by index. The other records are valid.
-    Invalid { records: SortedMap<u32, Error>, others: Error },
+    Invalid { records: BTreeMap<u32, Error>, others: Error },
     /// The batch is too large for the broker.
     TooLarge(Error),
 }
@@ -246,15 +245,15 @@ impl Accumulator {
             not_learnt: None,
             topics: Vec::new(),
             by_name: HashMap::new(),
-            unknown: SortedSet::new(),
+            unknown: BTreeSet::new(),
             forgotten: HashMap::new(),
             vacant: Vec::new(),
             last_topic: usize::MAX,
             slots: Vec::new(),
-            queues: SortedMap::new(),
+            queues: BTreeMap::new(),
             parked: Vec::new(),
-            stalls_to_log: SortedMap::new(),
-            timers: SortedSet::new(),
+            stalls_to_log: BTreeMap::new(),
+            timers: BTreeSet::new(),
             looks_at: Duration::MAX,
             state: 1,
             identity,

@@ -1,4 +1,5 @@
-use ottla_lean::{LeanSort, SortedSet};
+use std::collections::BTreeSet;
+
 use ottla_protocol::messages::metadata::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -267,7 +268,7 @@ fn records_without_a_partition_avoid_silent_brokers() {
     let mut producer = TestProducer::new(Partitioning::Random);
     producer.learn(&[1, 2, 3, 0], 0);
     let chosen = |producer: &mut TestProducer, now| {
-        let mut chosen = SortedSet::new();
+        let mut chosen = BTreeSet::new();
         for _ in 0..50 {
             let record = Record::new("orders").value("x");
             let slot = producer.accumulator.topic(&record.topic);
@@ -277,24 +278,24 @@ fn records_without_a_partition_avoid_silent_brokers() {
         chosen.into_iter().map(|slot| producer.accumulator.slots[slot].index).collect::<Vec<_>>()
     };
     let mut all = chosen(&mut producer, 0);
-    all.lean_sort();
+    all.sort();
     assert_eq!(all, [0, 1, 2]);
     let _delivery = producer.send(0, 10, 0);
     let request = producer.ship(LINGER).remove(0);
     producer.accumulator.tick(at(1004));
     let mut all = chosen(&mut producer, 1004);
-    all.lean_sort();
+    all.sort();
     assert_eq!(all, [0, 1, 2]);
     assert_eq!(producer.accumulator.looks_at(at(1004)), Some(at(1005)));
     producer.accumulator.tick(at(1005));
     let mut all = chosen(&mut producer, 1005);
-    all.lean_sort();
+    all.sort();
     assert_eq!(all, [1, 2], "broker 1 is silent");
     producer.written(request, 1100);
     producer.accumulator.queues.entry(Route::main(2)).or_default();
     producer.accumulator.set_down(Route::main(2), true);
     let mut all = chosen(&mut producer, 1100);
-    all.lean_sort();
+    all.sort();
     assert_eq!(all, [0, 2], "broker 2 cannot be reached");
 }
 
@@ -482,7 +483,7 @@ fn a_stalled_partition_is_avoided_and_logged_until_it_recovers() {
     };
     let chosen = |producer: &mut TestProducer| {
         let slots = (0..50).map(|_| producer.accumulator.choose(0, &Record::new("orders")).unwrap());
-        slots.collect::<SortedSet<_>>().len()
+        slots.collect::<BTreeSet<_>>().len()
     };
     let weak = Record::new("orders").partition(0).value(vec![b'x'; 900]);
     fill(&mut producer, &weak, 0);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: after the first failure, no record is accepted or sent until the next transaction begins.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
 
 use super::*;
 
@@ -12,9 +12,9 @@ pub(super) struct Writes {
     /// Whether the coordinator must know a partition before it gets a batch.
     adds_partitions: bool,
     /// Slots that the coordinator knows.
-    added: SortedSet<usize>,
+    added: BTreeSet<usize>,
     /// Slots that wait for that.
-    wanted: SortedSet<usize>,
+    wanted: BTreeSet<usize>,
     /// Whether a broker may have heard of the transaction.
     has_begun: bool,
     failure: Option<Error>,

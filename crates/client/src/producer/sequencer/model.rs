@@ -1,9 +1,11 @@
 //! Tests the sequencer against a model of a Kafka broker, over a network that loses, refuses and delays
 //! requests. The log must always match the reported outcomes.
 
-use std::{collections::VecDeque, env};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    env,
+};
 
-use ottla_lean::SortedMap;
 use proptest::{prelude::*, test_runner::Config};
 
 use super::*;
@@ -101,8 +103,8 @@ struct Simulation {
     log: Log,
     sent: VecDeque<Request>,
     late: Vec<Request>,
-    records: SortedMap<BatchNumber, i32>,
-    outcomes: SortedMap<BatchNumber, AfterAttempt>,
+    records: BTreeMap<BatchNumber, i32>,
+    outcomes: BTreeMap<BatchNumber, AfterAttempt>,
 }
 
 impl Simulation {
@@ -113,8 +115,8 @@ impl Simulation {
             log: Log::default(),
             sent: VecDeque::new(),
             late: Vec::new(),
-            records: SortedMap::new(),
-            outcomes: SortedMap::new(),
+            records: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
         }
     }
 

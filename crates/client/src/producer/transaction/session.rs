@@ -25,7 +25,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::boxed;
 use ottla_protocol::ErrorCode;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -85,7 +84,6 @@ pub(super) enum Uncommitted {
 
 impl Session {
     /// Takes over a transactional id.
-    #[boxed(Sync)]
     pub(crate) async fn start(
         kafka: &Kafka,
         id: &str,
@@ -139,7 +137,6 @@ impl Session {
         }
     }
 
-    #[boxed(Sync)]
     pub(super) async fn begin(&self) -> Result<(), Error> {
         self.abort().await?;
         if self.requests.kafka.running()?.pool.incarnation() != self.requests.incarnation() {
@@ -161,7 +158,6 @@ impl Session {
         self.shared.change(|state| state.accumulator.fail_transaction(cause, self.shared.now()))
     }
 
-    #[boxed(Sync)]
     pub(super) async fn send_offsets(
         &self,
         group: &GroupMetadata,
@@ -194,7 +190,6 @@ impl Session {
     }
 
     /// Commits the open transaction, or the one whose outcome is unknown.
-    #[boxed(Sync)]
     pub(super) async fn commit(&self) -> Result<(), Uncommitted> {
         if let Phase::Open = self.phase() {
             if let Err(error) = self.flush().await {
@@ -222,7 +217,6 @@ impl Session {
     }
 
     /// Aborts the open transaction, if there is one, and prepares for the next.
-    #[boxed(Sync)]
     pub(super) async fn abort(&self) -> Result<(), Error> {
         self.discard();
         self.settle().await

@@ -1,9 +1,8 @@
 //! The last run of an import: copies the directory of the stopped broker, and opens the cluster to brokers.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_engine::{MQTT_STATE_TOPIC, acl_rows};
-use ottla_lean::SortedMap;
 use ottla_network::runtime::RuntimeThread;
 use ottla_records::TimestampMs;
 use ottla_storage::{Clock, SystemClock, SystemRandom};
@@ -114,7 +113,7 @@ impl<'a> Copier<'a> {
         if kept > 0 {
             say(&format!("keeping the earlier copies of {}", counted(kept, "partition")));
         }
-        let old_ids = SortedMap::from_iter(partitions.iter().flatten().map(|it| (it.to, it.from)));
+        let old_ids = BTreeMap::from_iter(partitions.iter().flatten().map(|it| (it.to, it.from)));
         self.copy_topics(&partitions, &mut |copier, topic, partition| {
             let mut log = partition.open(source, source.producers(partition.from, copier.now));
             copier.append_rest(partition, &mut log, Until::End)?;

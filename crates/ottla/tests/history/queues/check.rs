@@ -1,6 +1,6 @@
 //! The events that the clients of a queue record, and the rules that these must follow.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A record in a partition of the queue. The producer sends each id once.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -48,8 +48,8 @@ pub enum Anomaly {
 }
 
 pub fn check(events: &[Event]) -> Vec<Anomaly> {
-    let (mut finished_at, mut anomalies) = (SortedMap::new(), Vec::new());
-    let (mut unsettled, mut rejected) = (SortedSet::new(), SortedSet::new());
+    let (mut finished_at, mut anomalies) = (BTreeMap::new(), Vec::new());
+    let (mut unsettled, mut rejected) = (BTreeSet::new(), BTreeSet::new());
     for (at, event) in events.iter().enumerate() {
         match *event {
             Event::Written(id) => _ = unsettled.insert(id),
@@ -63,7 +63,7 @@ pub fn check(events: &[Event]) -> Vec<Anomaly> {
             _ => {}
         }
     }
-    let (mut jobs, mut letters) = (SortedMap::new(), SortedSet::new());
+    let (mut jobs, mut letters) = (BTreeMap::new(), BTreeSet::new());
     // A member may be faster than the answer to the producer.
     for event in events {
         match *event {

@@ -3,6 +3,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     error::Error,
     sync::{
         Arc,
@@ -19,7 +20,6 @@ use ottla_client::{
     consumer::StartAt,
     producer::{Delivery, ProducerBuilder},
 };
-use ottla_lean::SortedMap;
 use ottla_storage::{Clock, SystemClock};
 use tokio::{
     runtime::Builder,
@@ -182,7 +182,7 @@ impl Application<'_> {
             sent.push((batch, send(record)?));
             sleep(self.dice.time(self.dice.pick(&[0, 3, 3, 300]))).await;
         }
-        let mut last = SortedMap::new();
+        let mut last = BTreeMap::new();
         for (batch, delivery) in sent {
             let offset = delivery.await?.offset.ok_or("a record has no offset")?;
             if let Some(earlier) = last.insert(batch.partition, offset).filter(|earlier| *earlier >= offset) {
@@ -202,7 +202,7 @@ impl Application<'_> {
         };
         let mut consumer = self.kafka()?.consumer().isolation_level(level).build()?;
         consumer.assign(READABLE.map(|(topic, index)| (topic, index, StartAt::Earliest)));
-        let mut positions = SortedMap::<Partition, i64>::new();
+        let mut positions = BTreeMap::<Partition, i64>::new();
         while !self.is_over.load(Ordering::Relaxed) {
             let Ok(received) = timeout(Duration::from_millis(500), consumer.recv_batch()).await else {
                 continue;

@@ -3,7 +3,6 @@
 use std::{io, net::SocketAddr, sync::Arc};
 
 use ottla_client::config::Dialer;
-use ottla_lean::task::spawn;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split},
     net::TcpStream,
@@ -62,7 +61,7 @@ impl Network {
         let (from_broker, to_broker) = TcpStream::connect(address).await?.into_split();
         let (client, relay) = duplex(64 << 10);
         let (from_client, to_client) = split(relay);
-        spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 biased;
                 _ = route.changed() => {}

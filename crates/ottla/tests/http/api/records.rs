@@ -1,8 +1,7 @@
 //! Reading, searching and following.
 
-use std::net::TcpListener;
+use std::{collections::BTreeSet, net::TcpListener};
 
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
@@ -272,8 +271,8 @@ fn a_download_has_the_keys_that_compaction_moves_to_its_end() {
     send(&web, "t", (0..199).map(|key| json!({"key": key.to_string(), "value": "new"})).collect());
     assert!(eventually(|| read(&web, "t", "order=oldest&limit=1").0[0]["offset"] == 199));
 
-    let keys = SortedSet::from_iter(download.map(|it| it["key"].as_str().unwrap().parse::<i32>().unwrap()));
-    assert_eq!(keys, SortedSet::from_iter(0..200));
+    let keys = BTreeSet::from_iter(download.map(|it| it["key"].as_str().unwrap().parse::<i32>().unwrap()));
+    assert_eq!(keys, BTreeSet::from_iter(0..200));
     assert!(backwards.last().unwrap()["error"].as_str().unwrap().ends_with("some keys may be missing"));
     // Gaps alone are no reason for a warning.
     assert!(lines(&web, "t", "format=jsonl&order=newest").all(|it| it["error"].is_null()));

@@ -2,7 +2,6 @@
 
 use std::{io::ErrorKind, time::Duration};
 
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use ottla_storage::{Clock, SystemClock};
 use ottla_testing_internal::{eventually, mqtt, time_limit};
@@ -49,7 +48,7 @@ fn a_cluster_is_ready_at_once_with_all_its_brokers() {
         assert_eq!(Vec::from_iter(known), temporary.brokers());
     }
     let mut leaders = fill(&temporary);
-    leaders.lean_sort();
+    leaders.sort();
     assert_eq!(leaders, [0, 1, 2]);
     for topic in metadata(&mut client(&temporary, 0), &["b", "c", "d"]).topics {
         assert!((0..3).all(|id| topic.partitions.iter().any(|it| it.leader_id == id)), "{topic:?}");

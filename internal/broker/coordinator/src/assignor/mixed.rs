@@ -5,9 +5,10 @@
 //! choice. Then partitions move from one subscriber to another that has at least two fewer, until no such
 //! pair is left: after that, no single move makes the group more even.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
-
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+};
 
 use super::{AssignedGroup, Ownership};
 
@@ -22,7 +23,7 @@ pub(super) fn level(group: &AssignedGroup<'_>, ownership: &mut Ownership) {
     }
     let mut loads = Loads::new(group, ownership);
     let mut order: Vec<_> = (0..group.topics.len()).filter(|topic| !wanted_by[*topic].is_empty()).collect();
-    order.lean_sort_by_key(|topic| {
+    order.sort_by_key(|topic| {
         wanted_by[*topic].iter().map(|subscription| loads.by_subscription[*subscription].len()).sum::<usize>()
     });
 
@@ -52,7 +53,7 @@ fn hand_out(topic: usize, wanted_by: &[usize], ownership: &mut Ownership, loads:
 
 /// Moves partitions of a topic from members with many partitions to members with few. Returns how many moved.
 fn even_out(topic: usize, wanted_by: &[usize], ownership: &mut Ownership, loads: &mut Loads) -> usize {
-    let mut owned: SortedMap<usize, Vec<usize>> = SortedMap::new();
+    let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for partition in ownership.of_topic(topic) {
         if let Some(owner) = ownership.owner(partition) {
             owned.entry(owner).or_default().push(partition);
@@ -82,14 +83,14 @@ fn even_out(topic: usize, wanted_by: &[usize], ownership: &mut Ownership, loads:
 struct Loads {
     of: Vec<usize>,
     subscription_of: Vec<usize>,
-    by_subscription: Vec<SortedSet<(usize, usize)>>,
+    by_subscription: Vec<BTreeSet<(usize, usize)>>,
 }
 
 impl Loads {
     fn new(group: &AssignedGroup<'_>, ownership: &Ownership) -> Self {
         let of = ownership.counts.clone();
         let subscription_of: Vec<_> = group.members.iter().map(|member| member.subscription).collect();
-        let mut by_subscription = vec![SortedSet::new(); group.subscriptions.len()];
+        let mut by_subscription = vec![BTreeSet::new(); group.subscriptions.len()];
         for (member, load) in of.iter().enumerate() {
             by_subscription[subscription_of[member]].insert((*load, member));
         }

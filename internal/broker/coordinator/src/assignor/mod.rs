@@ -23,7 +23,6 @@ mod uniform;
 
 use std::{collections::HashMap, fmt};
 
-use ottla_lean::LeanSort;
 use ottla_records::{PartitionIndex, TopicId};
 
 pub use self::partitions::{Assignment, Partitions, TopicPartition};
@@ -101,7 +100,7 @@ impl<'a> AssignedGroup<'a> {
     /// A group with these topics and no members. Of two topics with the same id, the first is kept.
     pub fn new(topics: impl IntoIterator<Item = AssignedTopic>) -> Self {
         let mut topics: Vec<_> = topics.into_iter().collect();
-        topics.lean_sort_by_key(|topic| topic.id);
+        topics.sort_by_key(|topic| topic.id);
         topics.dedup_by_key(|topic| topic.id);
         Self { topics, ..Self::default() }
     }
@@ -116,7 +115,7 @@ impl<'a> AssignedGroup<'a> {
         target: &'a Assignment,
     ) {
         let mut wanted: Vec<_> = topics.into_iter().filter_map(|topic| self.topic(topic)).collect();
-        wanted.lean_sort();
+        wanted.sort();
         wanted.dedup();
         let subscription = match self.index_of.get(&wanted) {
             Some(known) => *known,

@@ -5,7 +5,6 @@
 //! ordered by instance id, and so keep their ranges over restarts. Previous assignments do not matter. This
 //! is Kafka's `RangeAssignor`.
 
-use ottla_lean::LeanSort;
 use ottla_records::PartitionIndex;
 
 use super::{AssignedGroup, AssignedMember, Assignment, TopicPartition};
@@ -22,7 +21,7 @@ struct TopicProgress {
 
 pub(super) fn assign(group: &AssignedGroup<'_>) -> Vec<Assignment> {
     let mut order: Vec<_> = (0..group.members.len()).collect();
-    order.lean_sort_by_key(|member| rank(&group.members[*member]));
+    order.sort_by_key(|member| rank(&group.members[*member]));
 
     let mut progress = vec![TopicProgress::default(); group.topics.len()];
     for member in &order {

@@ -1,6 +1,7 @@
 //! Properties of every assignor, tested over groups that change.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_records::{PartitionIndex, TopicId};
 use proptest::prelude::*;
 
@@ -10,13 +11,13 @@ use super::*;
 #[derive(Clone, Debug, Default)]
 struct Group {
     /// The number of partitions of each topic.
-    topics: SortedMap<u8, u32>,
-    members: SortedMap<u32, Member>,
+    topics: BTreeMap<u8, u32>,
+    members: BTreeMap<u32, Member>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Member {
-    subscription: SortedSet<u8>,
+    subscription: BTreeSet<u8>,
     instance: Option<u32>,
     target: Assignment,
 }
@@ -24,7 +25,7 @@ struct Member {
 /// A change of the group between two assignments.
 #[derive(Clone, Debug)]
 enum Event {
-    Join(u32, SortedSet<u8>),
+    Join(u32, BTreeSet<u8>),
     Leave(u32),
     Topic(u8, u32),
     Delete(u8),
@@ -41,8 +42,8 @@ fn at(topic: u8, partition: i32) -> TopicPartition {
 impl Group {
     /// A group whose members, numbered from 0, all have the same subscription.
     fn even(members: u32, topics: impl IntoIterator<Item = (u8, u32)>) -> Self {
-        let topics: SortedMap<_, _> = topics.into_iter().collect();
-        let subscription: SortedSet<_> = topics.keys().copied().collect();
+        let topics: BTreeMap<_, _> = topics.into_iter().collect();
+        let subscription: BTreeSet<_> = topics.keys().copied().collect();
         let member = Member { subscription, ..Member::default() };
         Self { topics, members: (0..members).map(|id| (id, member.clone())).collect() }
     }
@@ -67,7 +68,7 @@ impl Group {
         self.owners().iter().filter(|(key, to)| before.get(key).is_some_and(|from| from != *to)).count()
     }
 
-    fn owners(&self) -> SortedMap<TopicPartition, u32> {
+    fn owners(&self) -> BTreeMap<TopicPartition, u32> {
         let owned = |(id, member): (&u32, &Member)| {
             let id = *id;
             member.target.iter().map(move |partition| (partition, id)).collect::<Vec<_>>()
@@ -82,9 +83,9 @@ impl Group {
     /// Checks that each subscribed partition is assigned once, to a subscriber, and that nothing else is
     /// assigned.
     fn check(&self) {
-        let wanted: SortedSet<u8> =
+        let wanted: BTreeSet<u8> =
             self.members.values().flat_map(|member| member.subscription.iter().copied()).collect();
-        let all: SortedSet<_> = wanted
+        let all: BTreeSet<_> = wanted
             .iter()
             .flat_map(|topic| (0..self.topics.get(topic).copied().unwrap_or(0)).map(|n| at(*topic, n as i32)))
             .collect();
@@ -93,7 +94,7 @@ impl Group {
             all.len(),
             "a partition is not assigned exactly once"
         );
-        assert_eq!(self.owners().keys().copied().collect::<SortedSet<_>>(), all);
+        assert_eq!(self.owners().keys().copied().collect::<BTreeSet<_>>(), all);
         for member in self.members.values() {
             assert!(member.target.iter().all(|owned| member.subscription.contains(&owned.topic.0[0])));
         }
@@ -111,7 +112,7 @@ impl Group {
     }
 
     fn happen(&mut self, event: Event, one_subscription: bool) {
-        let all: SortedSet<_> = (0..4).collect();
+        let all: BTreeSet<_> = (0..4).collect();
         match event {
             Event::Join(id, subscription) => {
                 let subscription = if one_subscription { all } else { subscription };
@@ -126,7 +127,7 @@ impl Group {
 
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        4 => (0..12_u32, prop::collection::btree_set(0..4_u8, 0..=4)).prop_map(|(id, of)| Event::Join(id, SortedSet::from_iter(of))),
+        4 => (0..12_u32, prop::collection::btree_set(0..4_u8, 0..=4)).prop_map(|(id, of)| Event::Join(id, BTreeSet::from_iter(of))),
         3 => (0..12_u32).prop_map(Event::Leave),
         3 => (0..4_u8, 0..20_u32).prop_map(|(topic, partitions)| Event::Topic(topic, partitions)),
         1 => (0..4_u8).prop_map(Event::Delete),

@@ -4,8 +4,6 @@
 //! If all members have the same subscription, their partition counts differ by at most one, and a member
 //! loses only the partitions above its share. If subscriptions differ, see [`mixed`](super::mixed).
 
-use ottla_lean::LeanSort;
-
 use super::{AssignedGroup, Assignment, Ownership, mixed};
 
 pub(super) fn assign(group: &AssignedGroup<'_>) -> Vec<Assignment> {
@@ -57,7 +55,7 @@ fn level(ownership: &mut Ownership, subscription: &[usize]) {
 fn shares(counts: &[usize], partitions: usize) -> Vec<usize> {
     let (share, rest) = (partitions / counts.len(), partitions % counts.len());
     let mut by_count: Vec<_> = (0..counts.len()).collect();
-    by_count.lean_sort_by_key(|member| std::cmp::Reverse(counts[*member]));
+    by_count.sort_by_key(|member| std::cmp::Reverse(counts[*member]));
     let mut shares = vec![share; counts.len()];
     by_count[..rest].iter().for_each(|member| shares[*member] += 1);
     shares

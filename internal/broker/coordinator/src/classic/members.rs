@@ -11,10 +11,9 @@
 //! A member costs one allocation and an entry in a tree. So ten thousand groups of two members are small, and
 //! joining and leaving stay cheap in a group of ten thousand.
 
-use std::{ops::Bound::Included, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Bound::Included, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 
 use super::{
     Protocol,
@@ -24,9 +23,9 @@ use crate::{InstanceId, MemberId, Token};
 
 #[derive(Debug, Default)]
 pub(super) struct Members {
-    by_id: SortedMap<MemberId, Box<Member>>,
-    statics: SortedMap<InstanceId, MemberId>,
-    supported: SortedMap<Arc<str>, usize>,
+    by_id: BTreeMap<MemberId, Box<Member>>,
+    statics: BTreeMap<InstanceId, MemberId>,
+    supported: BTreeMap<Arc<str>, usize>,
     awaiting_joins: usize,
     owing_syncs: usize,
 }
@@ -239,7 +238,7 @@ impl Members {
     /// Chooses the protocol. Each member votes for its preferred one among those that all members support.
     /// The protocol with the most votes wins; of several, the first by name. `None` if there are no members.
     pub(super) fn elect_protocol(&self) -> Option<Arc<str>> {
-        let mut votes = SortedMap::<&Arc<str>, usize>::new();
+        let mut votes = BTreeMap::<&Arc<str>, usize>::new();
         for (_, member) in self.iter() {
             if let Some(vote) = member.protocols.iter().find(|own| self.all_support(&own.name)) {
                 *votes.entry(&vote.name).or_default() += 1;
@@ -277,7 +276,7 @@ impl Members {
     pub(super) fn check(&self) {
         let statics = self.iter().filter_map(|(id, member)| Some((member.instance_id.clone()?, id.clone())));
         assert_eq!(self.statics, statics.collect(), "instance ids");
-        let mut supported = SortedMap::new();
+        let mut supported = BTreeMap::new();
         for name in self.iter().flat_map(|(_, member)| member.protocols.iter().map(|own| own.name.clone())) {
             *supported.entry(name).or_default() += 1;
         }

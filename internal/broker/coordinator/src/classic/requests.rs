@@ -1,9 +1,8 @@
 //! The requests of a classic group's members.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedSet;
 
 use crate::{Generation, InstanceId, MemberId};
 
@@ -89,7 +88,7 @@ pub struct Leaving<'a> {
 /// The protocols as a group stores them: without duplicate names, and with copied metadata, because the
 /// received bytes may keep the whole request in memory.
 pub(crate) fn kept(protocols: Vec<Protocol>, name_of: impl Fn(&Arc<str>) -> Arc<str>) -> Arc<[Protocol]> {
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     protocols
         .into_iter()
         .filter(|protocol| seen.insert(protocol.name.clone()))

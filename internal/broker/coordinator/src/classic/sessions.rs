@@ -10,9 +10,11 @@
 //! end. Entries that are not the `noted` of any session are stale. They are removed once they outnumber the
 //! others.
 
-use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
-
-use ottla_lean::SortedMap;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    time::Duration,
+};
 
 use super::{member::Expiry, members::Members};
 use crate::MemberId;
@@ -24,7 +26,7 @@ pub(super) struct Sessions {
 }
 
 /// Reserved member ids that no client has joined with yet (KIP-394).
-pub(super) type Pending = SortedMap<MemberId, Expiry>;
+pub(super) type Pending = BTreeMap<MemberId, Expiry>;
 
 impl Sessions {
     /// Sets the end of a session.
@@ -98,7 +100,7 @@ impl Sessions {
     /// Panics if a session that should end has no entry. The flag says whether the member waits for an
     /// answer.
     pub(super) fn check<'a>(&self, all: impl Iterator<Item = (&'a MemberId, &'a Expiry, bool)>) {
-        let entries: ottla_lean::SortedSet<_> =
+        let entries: std::collections::BTreeSet<_> =
             self.entries.iter().map(|Reverse((at, id))| (id, *at)).collect();
         for (id, expiry, waits) in all {
             let Some(ends) = expiry.ends else {

@@ -6,8 +6,6 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use ottla_lean::LeanSort;
-
 use super::{
     classic_members::PROTOCOL_TYPE,
     embedded::{EmbeddedProtocol, identified},
@@ -101,7 +99,7 @@ impl ConsumerGroup {
     pub fn to_classic(&self, embedded: &EmbeddedProtocol, topics: &dyn Topics) -> classic::Stored {
         let mut members: Vec<_> =
             self.members.iter().filter_map(|(id, member)| member.to_classic(id, embedded, topics)).collect();
-        members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
+        members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
         let epochs = self.members.values().map(|member| member.current.epoch.0);
         classic::Stored {
             generation: Generation(epochs.max().unwrap_or_default().max(0)),

@@ -4,15 +4,16 @@
 //! A heartbeat only moves the member's deadline and does not touch the queue. When the time of an entry
 //! comes, the caller checks the member and watches it again if its deadline is later.
 
-use std::{collections::HashMap, time::Duration};
-
-use ottla_lean::SortedSet;
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 use crate::MemberId;
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    queue: SortedSet<(Duration, MemberId)>,
+    queue: BTreeSet<(Duration, MemberId)>,
     at: HashMap<MemberId, Duration>,
 }
 

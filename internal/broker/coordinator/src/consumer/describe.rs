@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::LeanSort;
 use ottla_records::{PartitionIndex, TopicId};
 
 use super::{
@@ -63,7 +62,7 @@ impl ConsumerGroup {
     pub fn describe(&self, topics: &dyn Topics) -> GroupDescription {
         let mut members: Vec<_> =
             self.members.iter().map(|(id, member)| member.describe(id, topics)).collect();
-        members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
+        members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
         GroupDescription {
             state: self.state(),
             group_epoch: self.row.epoch,

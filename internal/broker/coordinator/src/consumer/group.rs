@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::LeanSort;
 use thiserror::Error;
 
 use super::{
@@ -325,7 +324,7 @@ impl ConsumerGroup {
     fn assign(&mut self, topics: &dyn Topics, changes: &mut Vec<Change>) {
         // Sorted by id, so that the same group always gets the same target assignment.
         let mut ids: Vec<_> = self.members.keys().cloned().collect();
-        ids.lean_sort();
+        ids.sort();
         let targets = self.assignor().assign(&self.to_assign(&ids, topics));
         self.awaits_revocations = false;
         self.set_targets(ids.into_iter().zip(targets).collect(), changes);

@@ -3,9 +3,7 @@
 //! The rows are small, so that a heartbeat only writes rows of its own member. Sessions and other deadlines
 //! are not stored: they start again.
 
-use std::{sync::Arc, time::Duration};
-
-use ottla_lean::SortedMap;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     GroupEpoch, InstanceId, MemberEpoch, MemberId,
@@ -142,11 +140,11 @@ pub struct Stored {
     pub group: GroupRow,
     /// The epoch of the target assignment.
     pub assigned: GroupEpoch,
-    pub members: SortedMap<MemberId, MemberRow>,
-    pub targets: SortedMap<MemberId, Assignment>,
-    pub currents: SortedMap<MemberId, CurrentRow>,
+    pub members: BTreeMap<MemberId, MemberRow>,
+    pub targets: BTreeMap<MemberId, Assignment>,
+    pub currents: BTreeMap<MemberId, CurrentRow>,
     /// The topics that each regular expression matches.
-    pub patterns: SortedMap<Arc<str>, Vec<Arc<str>>>,
+    pub patterns: BTreeMap<Arc<str>, Vec<Arc<str>>>,
 }
 
 /// The current rows of a member.

@@ -1,8 +1,7 @@
 //! The topics of the broker, and the subscriptions of a group's members.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::TopicId;
 
 use super::stored::MemberRow;
@@ -28,8 +27,8 @@ pub trait Topics {
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     /// For each topic, the number of members and regular expressions that select it.
-    topics: SortedMap<Arc<str>, usize>,
-    patterns: SortedMap<Arc<str>, MatchedTopics>,
+    topics: BTreeMap<Arc<str>, usize>,
+    patterns: BTreeMap<Arc<str>, MatchedTopics>,
 }
 
 /// The topics that a regular expression matches.
@@ -160,7 +159,7 @@ impl Subscriptions {
 
 /// Sorts names and removes duplicates.
 pub(super) fn sorted(mut names: Vec<Arc<str>>) -> Vec<Arc<str>> {
-    names.lean_sort();
+    names.sort();
     names.dedup();
     names
 }

@@ -3,9 +3,8 @@
 //! Members may share partitions, so none has to give one up before another gets it. The assignment follows from the members,
 //! the topics and the number of rotations, and is not stored.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{PartitionIndex, TopicId};
 use thiserror::Error;
 
@@ -100,10 +99,10 @@ pub struct ShareGroup {
     rotations: usize,
     rotated_at: Duration,
     /// The subscribed topics at the last assignment. A missing topic has no id.
-    known_topics: SortedMap<Arc<str>, Option<TopicId>>,
+    known_topics: BTreeMap<Arc<str>, Option<TopicId>>,
     new_topics: Vec<TopicId>,
     epoch: GroupEpoch,
-    members: SortedMap<MemberId, Member>,
+    members: BTreeMap<MemberId, Member>,
     /// Whether the members have assignments. After a restart, they have none.
     is_assigned: bool,
     is_dead: bool,
@@ -128,7 +127,7 @@ impl ShareGroup {
             is_partial: false,
             rotations: 0,
             rotated_at: now,
-            known_topics: SortedMap::new(),
+            known_topics: BTreeMap::new(),
             new_topics: Vec::new(),
             epoch,
             members: members.into_iter().map(member).collect(),
@@ -201,7 +200,7 @@ impl ShareGroup {
     pub fn changed_profile(&self, heartbeat: &Heartbeat) -> Option<MemberProfile> {
         let known = self.profile(&heartbeat.member_id);
         let mut topics = heartbeat.topics.as_ref().or(known.map(|it| &it.topics))?.clone();
-        topics.lean_sort();
+        topics.sort();
         topics.dedup();
         let rack = heartbeat.rack.clone().or_else(|| known?.rack.clone());
         let (client_id, client_host) = (heartbeat.client_id.clone(), heartbeat.client_host.clone());
@@ -235,7 +234,7 @@ impl ShareGroup {
 
     /// Assigns in passes. Each pass gives every partition another member, and every member another partition of each of its topics.
     fn assign(&mut self, members: Vec<MemberId>, topics: &dyn Topics) -> Changed {
-        let mut subscribers = SortedMap::<&Arc<str>, Vec<usize>>::new();
+        let mut subscribers = BTreeMap::<&Arc<str>, Vec<usize>>::new();
         for (at, member) in self.members.values().enumerate() {
             member.profile.topics.iter().for_each(|name| subscribers.entry(name).or_default().push(at));
         }

@@ -1,6 +1,5 @@
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_records::TopicId;
 use proptest::prelude::*;
 
@@ -163,7 +162,7 @@ proptest! {
     /// The model has one entry for each record that a member holds, and one for each finished record.
     #[test]
     fn no_record_has_two_holders_and_none_returns_or_vanishes(steps in prop::collection::vec((0..6_u8, 0..3_u64, 1..30_i64), 0..80)) {
-        let (mut window, mut held, mut finished) = (window(), SortedMap::new(), Vec::new());
+        let (mut window, mut held, mut finished) = (window(), BTreeMap::new(), Vec::new());
         for (step, holder, number) in steps {
             let holder = Holder(holder);
             if step < 2 {
@@ -250,7 +249,7 @@ fn in_a_large_work_queue_each_member_gets_every_partition_in_turn() {
             let joining = heartbeat(&member.to_string(), 0, Some(&[&"t".repeat(partitions)]));
             group.heartbeat(&joining, &ByLength, Duration::ZERO).unwrap();
         }
-        let mut pairs = ottla_lean::SortedSet::new();
+        let mut pairs = std::collections::BTreeSet::new();
         for round in 1..=4 {
             for (at, member) in group.describe(&ByLength).members.into_iter().enumerate() {
                 pairs.extend(member.assignment[0].partitions.iter().map(|it| (at, it.0)));

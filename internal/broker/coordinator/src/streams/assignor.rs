@@ -6,11 +6,9 @@
 //! only its part of the tasks when that process fails.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     iter,
 };
-
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use super::{Member, Role, Task, Tasks, Topology};
 
@@ -34,7 +32,7 @@ pub(super) fn assign(
     let is_stateful =
         |task: &Task| topology.subtopology_of(*task).is_some_and(|it| !it.changelogs.is_empty());
     let mut placement = Placement::new(members);
-    let (stateful, stateless): (SortedSet<_>, _) = tasks.partition(is_stateful);
+    let (stateful, stateless): (BTreeSet<_>, _) = tasks.partition(is_stateful);
     placement.place_active(stateful);
     let spread = Spread::of(&placement, standbys);
     placement.place_active(stateless);
@@ -55,9 +53,9 @@ struct Placement<'a> {
     members: &'a [&'a Member],
     targets: Vec<Tasks>,
     loads: Vec<Load>,
-    by_process: Vec<SortedSet<Load>>,
+    by_process: Vec<BTreeSet<Load>>,
     /// The least loaded member of each process.
-    lightest: SortedSet<Load>,
+    lightest: BTreeSet<Load>,
     in_process: HashSet<(usize, Task)>,
 }
 
@@ -66,7 +64,7 @@ struct Spread {
     /// The number of standbys of each task.
     each: usize,
     /// The process in which each stateful task is active.
-    owners: SortedMap<Task, usize>,
+    owners: BTreeMap<Task, usize>,
     /// The numbers of members and of stateful tasks, by process.
     sizes: Vec<(usize, usize)>,
     members: usize,
@@ -77,7 +75,7 @@ struct Spread {
 impl Spread {
     /// `placement` must have only the stateful active tasks.
     fn of(placement: &Placement<'_>, wanted: usize) -> Self {
-        let size = |loads: &SortedSet<Load>| (loads.len(), loads.iter().map(|it| it.tasks).sum());
+        let size = |loads: &BTreeSet<Load>| (loads.len(), loads.iter().map(|it| it.tasks).sum());
         Self {
             each: wanted.min(placement.by_process.len() - 1),
             owners: placement.in_process.iter().map(|&(process, task)| (task, process)).collect(),
@@ -101,15 +99,15 @@ impl Spread {
 
 impl<'a> Placement<'a> {
     fn new(members: &'a [&'a Member]) -> Self {
-        let (mut numbers, mut by_process, mut loads) = (SortedMap::new(), Vec::new(), Vec::new());
+        let (mut numbers, mut by_process, mut loads) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (member, it) in members.iter().enumerate() {
             let process = *numbers.entry(&it.row.process).or_insert(by_process.len());
-            by_process.resize(numbers.len(), SortedSet::new());
+            by_process.resize(numbers.len(), BTreeSet::new());
             let load = Load { tasks: 0, place_in_process: by_process[process].len(), process, member };
             by_process[process].insert(load);
             loads.push(load);
         }
-        let lightest = by_process.iter().filter_map(SortedSet::first).copied().collect();
+        let lightest = by_process.iter().filter_map(BTreeSet::first).copied().collect();
         Self {
             members,
             targets: vec![Tasks::new(); members.len()],
@@ -120,7 +118,7 @@ impl<'a> Placement<'a> {
         }
     }
 
-    fn place_active(&mut self, mut open: SortedSet<Task>) {
+    fn place_active(&mut self, mut open: BTreeSet<Task>) {
         let share = (self.in_process.len() + open.len()) / self.members.len();
         let (running, with_state) =
             (self.earlier(Role::Active), [self.earlier(Role::Standby), self.on_disk()].concat());
@@ -152,7 +150,7 @@ impl<'a> Placement<'a> {
     /// Divides the tasks that are left when all members have the same number. Returns how many each process still gets.
     fn spare_tasks(
         &self,
-        open: &SortedSet<Task>,
+        open: &BTreeSet<Task>,
         running: &[(Task, usize)],
         with_state: &[(Task, usize)],
     ) -> Vec<usize> {
@@ -175,7 +173,7 @@ impl<'a> Placement<'a> {
                 turns.push((turn, kept[process] <= before, warm[process] <= before, process));
             }
         }
-        turns.lean_sort();
+        turns.sort();
         let (given, mut spare) = (self.members.len() - turns.len(), vec![0; self.by_process.len()]);
         for (.., process) in turns.into_iter().take(total % self.members.len() - given) {
             spare[process] += 1;
@@ -185,7 +183,7 @@ impl<'a> Placement<'a> {
 
     fn place_standbys(&mut self, mut spread: Spread) {
         let share = (self.in_process.len() + spread.owners.len() * spread.each).div_ceil(self.members.len());
-        let mut open = SortedMap::from_iter(spread.owners.keys().map(|task| (*task, spread.each)));
+        let mut open = BTreeMap::from_iter(spread.owners.keys().map(|task| (*task, spread.each)));
         let mut with_state = HashSet::new();
         for (task, member) in
             [self.earlier(Role::Standby), self.earlier(Role::Active), self.on_disk()].concat()
@@ -224,7 +222,7 @@ impl<'a> Placement<'a> {
                 it.row.target.iter().filter(|(_, own)| **own == role).map(|(task, _)| (*task, member)),
             );
         }
-        tasks.lean_sort_by_key(|(task, _)| task.partition);
+        tasks.sort_by_key(|(task, _)| task.partition);
         tasks
     }
 
@@ -233,7 +231,7 @@ impl<'a> Placement<'a> {
         let members = self.members.iter().enumerate();
         let reported = members
             .flat_map(|(member, it)| it.offsets.iter().map(move |(task, offset)| (*offset, *task, member)));
-        SortedSet::from_iter(reported).into_iter().rev().map(|(_, task, member)| (task, member)).collect()
+        BTreeSet::from_iter(reported).into_iter().rev().map(|(_, task, member)| (task, member)).collect()
     }
 
     fn give(&mut self, load: Load, task: Task, role: Role) {

@@ -1,8 +1,12 @@
 //! A streams group: its epochs, its deadlines, and when it computes a target assignment.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -50,7 +54,7 @@ pub struct GroupRow {
 pub struct Changed {
     pub group: bool,
     /// These include removed members.
-    pub members: SortedSet<MemberId>,
+    pub members: BTreeSet<MemberId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +87,7 @@ pub struct StreamsGroup {
     pub settings: StreamsSettings,
     pub(super) epoch: GroupEpoch,
     pub(super) row: GroupRow,
-    pub(super) members: SortedMap<MemberId, Member>,
+    pub(super) members: BTreeMap<MemberId, Member>,
     /// `None` if it must be computed again.
     pub(super) plan: Option<Plan>,
     /// The earliest time of the next target assignment.
@@ -94,11 +98,11 @@ pub struct StreamsGroup {
     pub(super) lacks_memory: bool,
     // `insert` and `take` derive the remaining fields from the members.
     pub(super) holders: Holders,
-    pub(super) instances: SortedMap<InstanceId, MemberId>,
+    pub(super) instances: BTreeMap<InstanceId, MemberId>,
     /// The members that have not reached their targets.
-    pub(super) unsettled: SortedSet<MemberId>,
+    pub(super) unsettled: BTreeSet<MemberId>,
     pub(super) endpoints_hash: u32,
-    deadlines: SortedSet<(Duration, MemberId)>,
+    deadlines: BTreeSet<(Duration, MemberId)>,
 }
 
 impl StreamsGroup {
@@ -107,17 +111,17 @@ impl StreamsGroup {
             settings,
             epoch: GroupEpoch(0),
             row: GroupRow::default(),
-            members: SortedMap::new(),
+            members: BTreeMap::new(),
             plan: None,
             assign_from: Duration::ZERO,
             changed: Changed::default(),
             is_dead: false,
             lacks_memory: false,
             holders: Holders::default(),
-            instances: SortedMap::new(),
-            unsettled: SortedSet::new(),
+            instances: BTreeMap::new(),
+            unsettled: BTreeSet::new(),
             endpoints_hash: 0,
-            deadlines: SortedSet::new(),
+            deadlines: BTreeSet::new(),
         }
     }
 
@@ -147,7 +151,7 @@ impl StreamsGroup {
         &self.row
     }
 
-    pub fn members(&self) -> &SortedMap<MemberId, Member> {
+    pub fn members(&self) -> &BTreeMap<MemberId, Member> {
         &self.members
     }
 

@@ -1,13 +1,12 @@
 //! A member, and its steps towards its target: it first revokes the tasks that it loses, and then gets those that are free.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::Duration,
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use super::topology::{Task, entry_bytes};
@@ -51,7 +50,7 @@ pub struct MemberRow {
     pub(super) rebalance_timeout_ms: u32,
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
-    pub(super) held: SortedMap<Task, Holding>,
+    pub(super) held: BTreeMap<Task, Holding>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,8 +79,8 @@ pub struct Member {
 /// The tasks that the members of a group hold.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
-    active: SortedSet<Task>,
-    in_process: SortedSet<(Task, Arc<str>)>,
+    active: BTreeSet<Task>,
+    in_process: BTreeSet<(Task, Arc<str>)>,
 }
 
 impl MemberRow {

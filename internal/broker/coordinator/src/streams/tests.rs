@@ -1,8 +1,11 @@
 //! Tests of plans and assignments, and a model of members that lose answers, crash and return.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::TopicId;
 
 use super::{plan::Plan, *};
@@ -117,8 +120,8 @@ struct Thread {
 struct Application {
     group: StreamsGroup,
     topics: Existing,
-    threads: SortedMap<usize, Thread>,
-    stored: (crate::GroupEpoch, GroupRow, SortedMap<MemberId, Member>),
+    threads: BTreeMap<usize, Thread>,
+    stored: (crate::GroupEpoch, GroupRow, BTreeMap<MemberId, Member>),
     now: Duration,
 }
 
@@ -202,7 +205,7 @@ impl Application {
         assert_eq!(self.group.state(), GroupState::Stable);
     }
 
-    fn tasks(&self, role: Role) -> SortedSet<(Task, usize)> {
+    fn tasks(&self, role: Role) -> BTreeSet<(Task, usize)> {
         let all =
             self.threads.iter().flat_map(|(number, it)| it.running.iter().map(move |task| (task, *number)));
         all.filter(|((_, own), _)| **own == role).map(|((task, _), number)| (*task, number)).collect()
@@ -210,7 +213,7 @@ impl Application {
 
     /// Checks the invariants on the tasks that really run, and stores the reported changes.
     fn check(&mut self) {
-        let (active, mut owned, mut held) = (self.tasks(Role::Active), SortedSet::new(), SortedSet::new());
+        let (active, mut owned, mut held) = (self.tasks(Role::Active), BTreeSet::new(), BTreeSet::new());
         assert!(active.iter().all(|(task, _)| owned.insert(*task)), "a task has two owners");
         assert!(
             active.union(&self.tasks(Role::Standby)).all(|(task, number)| held.insert((*task, number % 3))),

@@ -5,7 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 /// Descriptions repeat the id of a subtopology for each task. Kafka Streams uses small numbers as ids.
@@ -94,7 +93,7 @@ impl Topology {
     }
 
     /// The index of the subtopology that reads each topic.
-    pub(super) fn readers(&self) -> SortedMap<&Arc<str>, usize> {
+    pub(super) fn readers(&self) -> BTreeMap<&Arc<str>, usize> {
         let indexed = self.subtopologies.iter().enumerate();
         indexed.flat_map(|(index, it)| it.inputs().map(move |name| (name, index))).collect()
     }
@@ -104,7 +103,7 @@ impl Topology {
         if !self.subtopologies.is_sorted_by(|one, next| one.id < next.id) {
             return Err("two subtopologies have the same id".into());
         }
-        let (counts, mut read) = (inherit_counts(self, |_| 1), SortedSet::new());
+        let (counts, mut read) = (inherit_counts(self, |_| 1), BTreeSet::new());
         for subtopology in &self.subtopologies {
             if subtopology.id.len() > ID_BYTES_MAX {
                 return Err(format!("the id of a subtopology has more than {ID_BYTES_MAX} bytes"));

@@ -41,9 +41,8 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-use std::{mem, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Marker, Outcome, ProducerInstance, TimestampMs};
 use thiserror::Error;
 
@@ -117,7 +116,7 @@ impl Change {
 pub struct Transaction {
     record: Record,
     /// The partitions of the open transaction, and whether each is stored.
-    partitions: SortedMap<TopicPartition, bool>,
+    partitions: BTreeMap<TopicPartition, bool>,
     markers: Vec<(TopicPartition, Marker)>,
     /// When the open transaction times out.
     deadline: Option<Duration>,
@@ -128,13 +127,8 @@ pub struct Transaction {
 impl Transaction {
     /// Continues from a stored record and its partitions.
     pub fn restore(record: Record, partitions: Vec<TopicPartition>, now: Now) -> Self {
-        let mut restored = Self {
-            record,
-            partitions: SortedMap::new(),
-            markers: Vec::new(),
-            deadline: None,
-            store_at: None,
-        };
+        let mut restored =
+            Self { record, partitions: BTreeMap::new(), markers: Vec::new(), deadline: None, store_at: None };
         restored.apply(Change { record, partitions, must_store: true }, now);
         restored
     }
@@ -248,7 +242,7 @@ impl Transaction {
         let must_store = adding == Adding::InAdvance
             || self.record.marker().is_some_and(|_| self.record.last_writer() == sender);
         partitions.retain(|it| self.partitions.get(it).is_none_or(|is_stored| must_store && !is_stored));
-        partitions.lean_sort();
+        partitions.sort();
         partitions.dedup();
         Ok((!partitions.is_empty()).then(|| Change {
             record: self.record.opened(now.wall),

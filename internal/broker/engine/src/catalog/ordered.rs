@@ -5,9 +5,8 @@
 //!
 //! [`Produced::order_view`]: ottla_storage::Produced::order_view
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_security::{Operation, ResourceKind};
 use ottla_storage::{
     CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, StateStoreError, Storage, StoredSettings, TopicRow,
@@ -117,7 +116,7 @@ pub(crate) async fn prepare_stored_views(
     }
     let old = LiveSettings::load(storage, old).await?.broker();
     let new = LiveSettings::load(storage, configured.clone()).await?.broker();
-    let by_name = SortedMap::from_iter(rows.iter().map(|row| (&row.name, row)));
+    let by_name = BTreeMap::from_iter(rows.iter().map(|row| (&row.name, row)));
     for view in &rows {
         if let Some(topic) = view.settings.get(ORDER_TOPIC).and_then(|name| by_name.get(name))
             && let (Ok(given), Ok(of_topic)) =

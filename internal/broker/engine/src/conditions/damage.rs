@@ -1,6 +1,7 @@
 //! Describes a storage's known damage by topic, partition and offsets.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_storage::{
     Damage,
     conditions::{Case, Named},
@@ -20,8 +21,7 @@ fn cases(damage: Vec<Damage>, topics: &Topics) -> Vec<Case> {
     if damage.is_empty() {
         return Vec::new();
     }
-    let mut owners =
-        SortedMap::from_iter(damage.iter().filter_map(|it| Some((it.records.as_ref()?.0, None))));
+    let mut owners = BTreeMap::from_iter(damage.iter().filter_map(|it| Some((it.records.as_ref()?.0, None))));
     for topic in topics.all() {
         for (partition, log) in topic.partitions.iter().enumerate() {
             if let Some(owner) = owners.get_mut(&log.id()) {

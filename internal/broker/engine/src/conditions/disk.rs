@@ -3,9 +3,8 @@
 use std::io;
 
 use ottla_health::disk::{DISK_ALMOST_FULL, is_short, judge};
-use ottla_lean::task::spawn_blocking;
 use ottla_storage::{DataDir, conditions::Case};
-use tokio::time::timeout;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{DiskUse, Monitor, PATIENCE, causes::FEW_INODES};
 

@@ -1,9 +1,8 @@
 //! The table of conditions as one user may see it. Its JSON is a part of the protocol between the command line and the broker.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use ottla_health::CaseSize;
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_security::ResourceKind;
 use ottla_storage::conditions::{Case, Cause, CommandKind, Condition, Fingerprint, Named, OpenCase};
 use serde::{Serialize, Serializer};
@@ -93,7 +92,7 @@ impl Monitor {
     pub fn health(&self, sees: &dyn Fn(ResourceKind, &str) -> bool) -> Health {
         let dir = self.disk_use().and_then(|it| shell::command("", it.dir.path.to_str()?));
         let (dir, now) = (dir.as_deref().unwrap_or(" DIR"), self.env.clock.monotonic());
-        let (mut conditions, mut failures) = (Vec::new(), SortedMap::<String, Vec<&str>>::new());
+        let (mut conditions, mut failures) = (Vec::new(), BTreeMap::<String, Vec<&str>>::new());
         for Condition { cause, cases: all, left_out, fingerprints, unknown } in self.env.conditions.all() {
             let (mut cases, mut hidden) = (Vec::new(), Vec::new());
             for open in all {
@@ -106,7 +105,7 @@ impl Monitor {
                     hidden.push(open.case);
                 }
             }
-            cases.lean_sort_by_key(|it| Reverse(it.size));
+            cases.sort_by_key(|it| Reverse(it.size));
             cases.extend(folded(cause, &hidden, dir));
             conditions.push(ShownCondition {
                 cause,

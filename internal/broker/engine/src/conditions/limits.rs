@@ -1,12 +1,11 @@
 //! Compares the broker's gauges and settings with their limits.
 
-use std::sync::atomic::Ordering;
+use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 use ottla_health::{
     queues::QUEUE_MEMORY,
     transaction::{AGE_MAX, TRANSACTION_LONG, excessive_age},
 };
-use ottla_lean::SortedSet;
 use ottla_storage::conditions::{Case, Named};
 
 use super::{
@@ -66,7 +65,7 @@ fn limited_producers(monitor: &Monitor) -> Vec<Case> {
     let clients = connections.iter().filter(|it| it.usage.window.is_limit()).map(|it| {
         format!("{:?} at {}", it.names.lock().client_id.as_deref().unwrap_or_default(), it.peer.ip())
     });
-    SortedSet::from_iter(clients)
+    BTreeSet::from_iter(clients)
         .iter()
         .map(|it| Case::new(it, &"its batches have the default size"))
         .collect()

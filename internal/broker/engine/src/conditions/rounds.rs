@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::boxed;
 use ottla_storage::conditions::Conditions;
 
 use super::{Monitor, damage, disk, limits, precautions, queues, undeletes};
@@ -18,7 +17,6 @@ impl Monitor {
     }
 
     /// Keeps the table current, so that the log gets the start and the end of each case without a reader. It never returns.
-    #[boxed]
     pub async fn keep_conditions(self: Arc<Self>) {
         let mut storage_at = self.env.clock.monotonic() + STORAGE_INTERVAL;
         loop {
@@ -36,7 +34,6 @@ impl Monitor {
     }
 
     /// Repeats all measurements. If the disk or the database does not answer in two seconds, their conditions become unknown.
-    #[boxed]
     pub async fn measure(&self) {
         tokio::join!(
             disk::measure(self),

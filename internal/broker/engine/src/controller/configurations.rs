@@ -3,9 +3,8 @@
 //! Invariant: a configuration counts until its broker replaces it, or has been away for an hour. So a broker with an outdated
 //! file deletes nothing early while the others restart.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_storage::{SettingsOwner, StateStoreError, Storage, StoredSettings, conditions::Case};
 
 use super::Controller;
@@ -25,7 +24,7 @@ const ABSENCE_MAX: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub(super) struct ConfigurationWatch {
     /// Since when each broker with a stored configuration has been away.
-    absences: SortedMap<i32, Duration>,
+    absences: BTreeMap<i32, Duration>,
     /// The version of the settings that was checked last, and the warnings about it.
     reported: (Option<u64>, Vec<String>),
 }

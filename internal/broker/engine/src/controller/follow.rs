@@ -5,7 +5,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::boxed;
 use ottla_records::TopicId;
 use ottla_storage::{StateStoreError, TopicRow, TopicState};
 use tokio::time::timeout;
@@ -33,13 +32,11 @@ impl Controller {
         }
     }
 
-    #[boxed]
     async fn catch_up_briefly(self: &Arc<Self>) {
         let _ = timeout(NEW_TOPICS_WAIT_MAX, self.catch_up()).await;
     }
 
     /// The known topics whose names now belong to other topics, because this broker has not caught up. It waits for no other change.
-    #[boxed]
     pub(crate) async fn replaced_topics(&self) -> Result<Vec<TopicId>, StateStoreError> {
         let seen = self.env.ownership.followed.lock().topics;
         if self.env.ownership.peers().versions().await?.topics == seen {
@@ -51,7 +48,6 @@ impl Controller {
     }
 
     /// Adopts all changes that other brokers have completed before this call.
-    #[boxed]
     pub async fn catch_up(self: &Arc<Self>) -> Result<(), StateStoreError> {
         let current = self.env.ownership.peers().versions().await?;
         if current == *self.env.ownership.followed.lock() {

@@ -21,12 +21,9 @@ mod topics;
 
 use std::{fmt, panic::resume_unwind, sync::Arc, time::Duration};
 
-use ottla_lean::{
-    boxed,
-    task::{JoinHandle, spawn},
-};
 use ottla_registry::Registry;
 use ottla_storage::StateStoreError;
+use tokio::task::JoinHandle;
 
 pub(crate) use self::configurations::remember_configured;
 pub use self::{
@@ -53,7 +50,6 @@ pub struct Controller {
 
 impl Controller {
     /// Waits until all changes that have begun are complete.
-    #[boxed]
     pub async fn finish_topic_changes(&self) {
         drop(self.changing.lock().await);
     }
@@ -81,7 +77,7 @@ impl Controller {
     {
         let lock = self.changing.clone().lock_owned().await;
         let (this, change) = (self.clone(), change(self.clone()));
-        spawn(async move {
+        tokio::spawn(async move {
             let _lock = lock;
             // The change builds on those of other brokers. If the store fails here, it fails for the change too.
             let _ = this.follow().await;

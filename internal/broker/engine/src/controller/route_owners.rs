@@ -2,7 +2,8 @@
 //!
 //! Invariant: an owner is stored before the setting that begins its route, and stays while a setting or a pending record needs it.
 
-use ottla_lean::{SortedSet, boxed};
+use std::collections::BTreeSet;
+
 use ottla_storage::StateStoreError;
 
 use super::{ATTEMPTS_MAX, Controller, PAUSE_STEP, overtaken};
@@ -17,7 +18,6 @@ const DELETIONS_MAX: usize = 4;
 
 impl Controller {
     /// Stores the owner of the schedules that these requests will create.
-    #[boxed]
     pub(super) async fn own_schedules(
         &self,
         user: Option<&RouteOwner>,
@@ -34,7 +34,6 @@ impl Controller {
     }
 
     /// Without a user, the route loses its earlier owner.
-    #[boxed]
     pub(super) async fn own_route(
         &self,
         key: &RouteKey,
@@ -89,7 +88,7 @@ impl Controller {
         if unused.is_empty() {
             return Ok(());
         }
-        let mut pending = SortedSet::new();
+        let mut pending = BTreeSet::new();
         for summary in self.env.storage.groups().routes().await? {
             pending.extend(RouteKey::of(&Outgoing::of(&summary.route).map_or(summary.route, |it| it.origin)));
         }
@@ -104,7 +103,6 @@ impl Controller {
     }
 
     /// Returns `false` like [`store_settings`](Self::store_settings).
-    #[boxed]
     async fn try_store_owner(
         &self,
         key: &RouteKey,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::boxed;
 use ottla_security::{Acl, AclFilter, QuotaChange};
 use ottla_storage::StateStoreError;
 
@@ -14,7 +13,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
-    #[boxed]
     pub async fn add_acls(self: &Arc<Self>, new: Vec<Acl>) -> Result<(), SecurityError> {
         if new.is_empty() {
             return Ok(());
@@ -29,7 +27,6 @@ impl Controller {
     ///
     /// # Errors
     /// If storage fails, or if the filters overlap so much that the lists get too large. Then nothing changes.
-    #[boxed]
     pub async fn remove_acls(
         self: &Arc<Self>,
         filters: Vec<AclFilter>,
@@ -44,7 +41,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
-    #[boxed]
     pub async fn alter_users(
         self: &Arc<Self>,
         changes: Vec<(String, UserChange)>,
@@ -57,7 +53,6 @@ impl Controller {
     }
 
     /// Removes a user's passwords and Allows. Returns `false` if there is no such user.
-    #[boxed]
     pub(crate) async fn remove_user(self: &Arc<Self>, user: String) -> Result<bool, SecurityError> {
         self.change(async move |this| this.security.remove_user(&user).await).await?
     }
@@ -66,12 +61,10 @@ impl Controller {
     ///
     /// # Errors
     /// See [`SecurityError`]. Then the next call does the rest.
-    #[boxed]
     pub async fn finish_offline_removals(self: &Arc<Self>) -> Result<(), SecurityError> {
         self.change(async |this| this.security.finish_offline_removals().await).await?
     }
 
-    #[boxed]
     pub(crate) async fn end_logins(
         self: &Arc<Self>,
         user: String,
@@ -84,7 +77,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
-    #[boxed]
     pub async fn alter_quotas(self: &Arc<Self>, changes: Vec<QuotaChange>) -> Result<(), SecurityError> {
         if changes.is_empty() {
             return Ok(());

@@ -2,9 +2,11 @@
 //!
 //! Invariant: a change is stored before it acts.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
 
-use ottla_lean::{SortedMap, boxed};
 use ottla_storage::{SettingsOwner, StateStoreError, StoredSettings};
 
 use super::{ATTEMPTS_MAX, Controller, PAUSE_STEP, overtaken};
@@ -33,7 +35,6 @@ enum Owner {
 }
 
 /// [`Controller::alter_topic_as`] for a client. The log names it if the changes delete records.
-#[boxed]
 pub async fn alter_topic(
     controller: &Arc<Controller>,
     requester: Requester,
@@ -48,7 +49,6 @@ pub async fn alter_topic(
 
 impl Requester {
     /// [`Controller::alter_broker`] for a client. The log names it if topics then keep fewer records.
-    #[boxed]
     pub async fn alter_broker(
         &self,
         controller: &Arc<Controller>,
@@ -66,7 +66,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
-    #[boxed]
     pub async fn alter_topic(
         self: &Arc<Self>,
         topic: &str,
@@ -77,7 +76,6 @@ impl Controller {
     }
 
     /// The same for a user, who owns the schedule if the changes set it up.
-    #[boxed]
     pub async fn alter_topic_as(
         self: &Arc<Self>,
         user: Option<RouteOwner>,
@@ -92,7 +90,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
-    #[boxed]
     pub async fn alter_broker(
         self: &Arc<Self>,
         whose: Brokers,
@@ -106,7 +103,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
-    #[boxed]
     pub async fn alter_group(
         self: &Arc<Self>,
         group: &str,
@@ -117,7 +113,6 @@ impl Controller {
     }
 
     /// The same for a user, who owns the dead-letter route if the changes set it up.
-    #[boxed]
     pub async fn alter_group_as(
         self: &Arc<Self>,
         user: Option<RouteOwner>,
@@ -133,7 +128,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
-    #[boxed]
     pub async fn alter_client_metrics(
         self: &Arc<Self>,
         name: &str,
@@ -360,7 +354,7 @@ impl Controller {
 
 /// Checks that an owner may have these settings.
 fn check_limits<T>(
-    owners: &SortedMap<Arc<str>, T>,
+    owners: &BTreeMap<Arc<str>, T>,
     most: usize,
     name: &Arc<str>,
     settings: &StoredSettings,

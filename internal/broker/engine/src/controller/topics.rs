@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_lean::{boxed, task::JoinHandle};
 use ottla_records::{Offset, TopicId};
 use ottla_storage::{BoxFuture, StateStoreError};
 use thiserror::Error;
+use tokio::task::JoinHandle;
 
 use super::{Controller, finished};
 use crate::{
@@ -56,7 +56,6 @@ pub enum OwnTopicError {
 impl Controller {
     /// Creates a topic. Clients can write to it when this returns. Once the topic's row is being written, the
     /// creation completes even if the caller is dropped.
-    #[boxed]
     pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic>, CreateError> {
         self.begin_creating(vec![request]).await.outcomes().await.remove(0)
     }
@@ -68,7 +67,6 @@ impl Controller {
     }
 
     /// The same, with this number of partitions instead of `num.partitions`.
-    #[boxed]
     pub async fn get_or_create_with(
         self: &Arc<Self>,
         name: &str,
@@ -98,13 +96,11 @@ impl Controller {
     }
 
     /// Waits for earlier changes to topics, and begins to [create](Self::create) these.
-    #[boxed]
     pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
         self.begin_creating_as(None, requests).await
     }
 
     /// The same for a user, who owns the schedules of the new topics.
-    #[boxed]
     pub async fn begin_creating_as(
         self: &Arc<Self>,
         user: Option<RouteOwner>,
@@ -124,7 +120,6 @@ impl Controller {
     ///
     /// # Errors
     /// See [`CreateError`]. The number is the index of the refused topic.
-    #[boxed]
     pub async fn create_all(
         self: &Arc<Self>,
         requests: Vec<TopicRequest>,
@@ -139,7 +134,6 @@ impl Controller {
 
     /// Creates an internal topic with one partition, or gives an existing one these settings. Until the broker stops, clients
     /// can neither change nor delete it.
-    #[boxed]
     pub async fn own_topic(
         self: &Arc<Self>,
         name: &str,
@@ -177,7 +171,6 @@ impl Controller {
 
     /// Gives a topic more partitions, `count` in total, or only checks that if `validate_only` is set. The change
     /// completes even if the caller is dropped.
-    #[boxed]
     pub async fn add_partitions(
         self: &Arc<Self>,
         topic: &str,
@@ -195,20 +188,17 @@ impl Controller {
     /// Deletes a topic. When this returns, clients no longer see the topic, not even after a restart, and its
     /// committed offsets are deleted. Once the topic's row is being marked, the deletion completes even if
     /// the caller is dropped.
-    #[boxed]
     pub async fn delete(self: &Arc<Self>, id: TopicId) -> Result<(), DeleteError> {
         self.begin_deleting(vec![id]).await.outcomes().await.remove(0).map(drop)
     }
 
     /// Waits for earlier changes to topics, and begins to [delete](Self::delete) these.
-    #[boxed]
     pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError> {
         begin_deleting_topics(self, Requester::program(), ids).await
     }
 }
 
 /// [`Controller::begin_deleting`] for a client, whom the log names.
-#[boxed]
 pub async fn begin_deleting_topics(
     controller: &Arc<Controller>,
     requester: Requester,

@@ -1,9 +1,8 @@
 //! Serves the routes in rounds: appends the records that are due, and moves those of outdated routes. All routes of a round share
 //! its syncs. `outgoing.rs` has the steps of one append.
 
-use std::{fmt::Display, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, sync::Arc, time::Duration};
 
-use ottla_lean::{LeanSort, SortedSet, boxed};
 use ottla_records::TimestampMs;
 use ottla_storage::{Destination, Route, RouteSummary, StateStoreError, conditions::Named};
 use tokio::time::{sleep, timeout};
@@ -41,7 +40,6 @@ enum NextStep {
 
 impl Delivery {
     /// Waits until no appended record is still in the database, and appends no more. So an export after a clean stop has each record once.
-    #[boxed]
     pub async fn stop(&self) {
         let _turn = timeout(STOP_PATIENCE, self.appending.acquire()).await;
         self.appending.close();
@@ -103,7 +101,7 @@ impl Delivery {
             self.find_denied_copies(&letters).await?;
         }
         // A route waits for its outgoing batch, to keep its order.
-        let busy = SortedSet::from_iter(
+        let busy = BTreeSet::from_iter(
             routes.iter().filter_map(|it| Some(Outgoing::of(&it.route)?.origin.to_row())),
         );
         let (mut wait, mut due, mut outdated) = (SLEEP_MAX, Vec::new(), Vec::new());
@@ -138,7 +136,7 @@ impl Delivery {
         }
         // A round has one step of a move, so that a large move delays neither due records nor small moves.
         let is_own = |it: &Route| self.env.ownership.coordinates(it.topic().map_or("", |it| it));
-        outdated.lean_sort_by_key(|it| it.0.records);
+        outdated.sort_by_key(|it| it.0.records);
         for route in outdated.iter().map(|it| &it.0.route).filter(|it| is_own(it)) {
             let Ok(_turn) = self.appending.acquire().await else { return Ok(None) };
             match self.move_some(route).await {

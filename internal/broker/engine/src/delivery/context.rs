@@ -1,8 +1,7 @@
 //! The parts that delivery uses, and its reports of records that are too large for the memory budget.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::RouteRow;
 use parking_lot::Mutex;
@@ -34,10 +33,10 @@ pub struct Delivery {
     pub(super) lost_window: Notify,
     pub(super) producers: Producers,
     /// The routes whose owner may not read the first letter's copy, each with that letter's due time and source topic.
-    pub(super) denied_copies: Mutex<SortedMap<RouteRow, (TimestampMs, String)>>,
-    oversized: Mutex<SortedMap<Arc<str>, Oversized>>,
+    pub(super) denied_copies: Mutex<BTreeMap<RouteRow, (TimestampMs, String)>>,
+    oversized: Mutex<BTreeMap<Arc<str>, Oversized>>,
     /// The open dead letters so far, by the queue and the log.
-    pub(super) tallies: Mutex<SortedMap<(Arc<str>, LogId), Tally>>,
+    pub(super) tallies: Mutex<BTreeMap<(Arc<str>, LogId), Tally>>,
 }
 
 /// A count of open dead letters in one partition.

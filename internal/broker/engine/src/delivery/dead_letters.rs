@@ -4,10 +4,9 @@
 //! 2. `store_letters` builds its letter. One commit finishes the job and stores the letter as a pending record, so a crash loses none.
 //! 3. `outgoing.rs` appends the letter to the dead-letter topic.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_coordinator::share::Cause;
-use ottla_lean::SortedMap;
 use ottla_records::{NewRecord, Record};
 use ottla_storage::{
     Destination, PendingRecord, QueueChange, ReadError, Route, StateStoreError, conditions::Case,
@@ -34,7 +33,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 impl Delivery {
     /// Never returns.
     pub(super) async fn write_dead_letters(&self) {
-        let (mut paused, clock) = (SortedMap::new(), &self.env.clock);
+        let (mut paused, clock) = (BTreeMap::new(), &self.env.clock);
         loop {
             if paused.is_empty() {
                 self.queues.wait_for_dead_records().await;
@@ -158,7 +157,7 @@ impl Delivery {
             (dead.settings.copies_records, &dead.notes, &mut dead.dropped, &mut dead.offsets);
         let timestamp = self.env.clock.wall();
         let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
-        let (mut found, mut decoded, mut remark) = (SortedMap::new(), 0..0, String::new());
+        let (mut found, mut decoded, mut remark) = (BTreeMap::new(), 0..0, String::new());
         let topic = self.catalog.topics().with_id(queue.key.partition.topic).cloned();
         // A view has the records of its ordered topic.
         let name = topic.as_ref().and_then(|it| it.given.viewed_name()).unwrap_or(&queue.topic_name);

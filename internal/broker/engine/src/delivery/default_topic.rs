@@ -8,11 +8,10 @@
 //! - A source gets a partition only after it is listed. So a read that was permitted before cannot return its letters.
 //! - That also holds for the letters of a group that names such a topic.
 
-use std::{fmt::Write, sync::Arc};
+use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use ottla_health::queues::Obstacle;
-use ottla_lean::SortedMap;
 use ottla_storage::{PendingRecord, QueueChange, Route, RouteRow, StateStoreError};
 use thiserror::Error;
 
@@ -154,7 +153,7 @@ impl Delivery {
         {
             return Ok(false);
         }
-        let (mut numbers, mut moved) = (Vec::new(), SortedMap::<_, Vec<_>>::new());
+        let (mut numbers, mut moved) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for (number, letter) in letters {
             let sources = letter::sources(&letter.batch).ok_or(PrepareError::UnknownSource)?;
             let Some(own) = partition_of(topic, &sources).filter(|it| *it < topic.partitions.len()) else {

@@ -1,11 +1,11 @@
 //! Counts the open dead letters of each queue. A count continues the last one, unless the mark has changed.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::Arc,
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{Record, TimestampMs};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -53,7 +53,7 @@ impl OpenLetters {
 
 /// The open letters of all queues that keep them, in the partitions that this broker leads. The coordinator of a queue
 /// adds the letters that wait because their topic cannot take them. It returns by the deadline.
-pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> SortedMap<Arc<str>, OpenLetters> {
+pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> BTreeMap<Arc<str>, OpenLetters> {
     let (mut groups, mut stored) = (delivery.groups_with_letter_topics(), ShareGroups::default());
     // The count of a group that this misses is unknown.
     while let Ok(Ok(Some(group))) = timeout_at(deadline, stored.next(delivery.env.storage.groups())).await {
@@ -65,10 +65,10 @@ pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> Sorte
 /// The same for these groups.
 pub(crate) async fn count_letters_of(
     delivery: &Delivery,
-    groups: SortedSet<Arc<str>>,
+    groups: BTreeSet<Arc<str>>,
     deadline: Instant,
-) -> SortedMap<Arc<str>, OpenLetters> {
-    let (mut counts, blocked) = (SortedMap::new(), OnceCell::new());
+) -> BTreeMap<Arc<str>, OpenLetters> {
+    let (mut counts, blocked) = (BTreeMap::new(), OnceCell::new());
     for group in groups {
         let Some(letters) = delivery.letter_topic(&group) else { continue };
         let mut count = match letters.topic {
@@ -91,7 +91,7 @@ pub(crate) async fn count_letters_of(
 
 impl Delivery {
     /// The groups that name a dead-letter topic, or have got one from the broker.
-    pub(crate) fn groups_with_letter_topics(&self) -> SortedSet<Arc<str>> {
+    pub(crate) fn groups_with_letter_topics(&self) -> BTreeSet<Arc<str>> {
         let settings = &self.env.live_settings;
         let named = settings.groups_with_settings().into_iter();
         let named = named.filter(|it| settings.queue_settings(it).dead_letters.is_some());
@@ -99,8 +99,8 @@ impl Delivery {
     }
 
     /// The number of letters that their topic cannot take, by queue. `None` if the store does not answer.
-    async fn blocked_letters(&self, deadline: Instant) -> Option<SortedMap<Arc<str>, u64>> {
-        let mut counts = SortedMap::new();
+    async fn blocked_letters(&self, deadline: Instant) -> Option<BTreeMap<Arc<str>, u64>> {
+        let mut counts = BTreeMap::new();
         for summary in timeout_at(deadline, self.env.storage.groups().routes()).await.ok()?.ok()? {
             if summary.route.has_dead_letters() && self.target_of(&summary.route).is_err() {
                 *counts.entry(summary.route.source).or_default() += summary.records;

@@ -10,7 +10,6 @@ use std::{convert::Infallible, error::Error, mem, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_budget::Worker;
-use ottla_lean::boxed;
 use ottla_records::{
     BatchBuilder, BatchHeader, ProducerInstance, RecordBatch, TimestampMs, batch::HEADER_SIZE,
 };
@@ -179,7 +178,6 @@ impl Delivery {
     }
 
     /// Returns the records of an outgoing batch that is in no log to their route. Without a new due time, they come first there.
-    #[boxed]
     pub(super) async fn give_back(&self, route: &Route, due: Option<TimestampMs>) -> Result<(), AnyError> {
         let Some(((number, stored), outgoing)) = self.outgoing_batch(route).await?.zip(Outgoing::of(route))
         else {

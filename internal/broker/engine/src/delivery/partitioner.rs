@@ -1,8 +1,7 @@
 //! Chooses the partitions that scheduled records get in their target.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_storage::{Destination, PendingRecord, QueueChange, Route};
 
 use super::context::Delivery;
@@ -50,7 +49,7 @@ impl Partitioner {
         records: Vec<(Option<i32>, PendingRecord)>,
         turn: &mut usize,
     ) -> Vec<QueueChange> {
-        let mut by_partition = SortedMap::<_, Vec<_>>::new();
+        let mut by_partition = BTreeMap::<_, Vec<_>>::new();
         for (mut partition, record) in records {
             if let (None, Self::ByKey(count)) = (partition, self) {
                 partition = Some((*turn % count) as i32);

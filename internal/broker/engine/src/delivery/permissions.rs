@@ -2,9 +2,11 @@
 //!
 //! A letter whose copy the owner may not read moves aside, to a route for the topic of its job. So it holds no other letter back.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+};
 
-use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use ottla_security::{CLUSTER, Operation, ResourceKind};
 use ottla_storage::{
@@ -67,7 +69,7 @@ impl Delivery {
         records: &[(i64, PendingRecord)],
     ) -> Result<bool, StateStoreError> {
         let Some(owner) = self.owner_of(route).filter(|_| route.has_dead_letters()) else { return Ok(false) };
-        let (mut numbers, mut moved) = (Vec::new(), SortedMap::<_, Vec<_>>::new());
+        let (mut numbers, mut moved) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for (number, letter) in records {
             if let Some(aside) = self.denied_source(&owner, letter).and_then(|it| self.aside(route, &it)) {
                 numbers.push(*number);
@@ -116,7 +118,7 @@ impl Delivery {
 
     /// Notes which of these dead-letter routes wait at a letter whose copy their owner may not read.
     pub(super) async fn find_denied_copies(&self, routes: &[&RouteSummary]) -> Result<(), StateStoreError> {
-        let mut denied = SortedMap::new();
+        let mut denied = BTreeMap::new();
         for RouteSummary { route, first_due, .. } in routes {
             let Some(owner) = self.owner_of(route) else { continue };
             let known = self.denied_copies.lock().get(&route.to_row()).cloned();

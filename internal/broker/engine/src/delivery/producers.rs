@@ -3,9 +3,8 @@
 //! Invariant: a producer writes to one log, and gets its next batch only when the last one has left the database. So the log
 //! recognises each repeated batch, and sees no gap. After a failure or a restart, a new producer takes over.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, BatchHeader, LogId, ProducerEpoch, ProducerId, Sequence};
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
@@ -15,7 +14,7 @@ use crate::{Topics, transactions::Transactions};
 pub(super) struct Producers {
     transactions: Arc<Transactions>,
     /// The producers without a batch, each with its next sequence.
-    idle: Mutex<SortedMap<LogId, Vec<(ProducerId, Sequence)>>>,
+    idle: Mutex<BTreeMap<LogId, Vec<(ProducerId, Sequence)>>>,
 }
 
 impl Producers {

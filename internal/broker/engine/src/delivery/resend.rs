@@ -14,7 +14,6 @@ use std::{
 
 use bytes::Bytes;
 use ottla_health::queues::group_names;
-use ottla_lean::{LeanSort, SortedMap, SortedSet, boxed};
 use ottla_records::{Record, TimestampMs};
 use ottla_security::Operation;
 use ottla_storage::{
@@ -163,9 +162,9 @@ pub struct Resend<'a> {
     unconfirmed: BTreeSet<Option<String>>,
     /// The topics that the group reads, each with the partition that it has begun first. A forged letter must not make the user write
     /// to any other topic.
-    sources: SortedMap<Arc<str>, Progress>,
+    sources: BTreeMap<Arc<str>, Progress>,
     /// The routes of its jobs.
-    routes: SortedSet<RouteRow>,
+    routes: BTreeSet<RouteRow>,
 }
 
 /// The outcome of some letters, before its commit.
@@ -173,7 +172,7 @@ pub struct Resend<'a> {
 struct Step {
     /// The offset behind them.
     end: i64,
-    jobs: SortedMap<RouteRow, Vec<PendingRecord>>,
+    jobs: BTreeMap<RouteRow, Vec<PendingRecord>>,
     discarded: usize,
     skipped: usize,
     /// The offsets of the letters that stay open because their job cannot be sent, and the reason of the first one.
@@ -209,7 +208,6 @@ impl Delivery {
 
     /// The first `max` open letters from a place on, in the partitions that this broker leads, each with its partition. If there may
     /// be more, it also returns the place at which the list continues.
-    #[boxed]
     pub async fn list_letters(
         &self,
         group: &str,
@@ -255,7 +253,7 @@ impl Delivery {
         if progress.is_empty() && !choice.discards {
             return Err(ResendError::NoSource);
         }
-        progress.lean_sort_by_key(|it| it.since.map(Reverse));
+        progress.sort_by_key(|it| it.since.map(Reverse));
         Ok(Resend {
             sent: 0,
             discarded: 0,
@@ -268,7 +266,7 @@ impl Delivery {
             choice,
             unconfirmed,
             sources: progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect(),
-            routes: SortedSet::new(),
+            routes: BTreeSet::new(),
         })
     }
 
@@ -352,7 +350,6 @@ impl Delivery {
 
 impl Resend<'_> {
     /// Handles the chosen letters that exist now. Returns whether some are left for another request. It no longer uses the appender.
-    #[boxed(?Send)]
     pub async fn run(&mut self, _appender: &BatchAppender) -> Result<bool, ResendError> {
         let outcome = self.handle_letters().await;
         if !matches!(outcome, Err(ResendError::Delayed)) {

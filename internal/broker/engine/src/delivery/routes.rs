@@ -3,13 +3,13 @@
 //! Records whose topic cannot take them follow the topic that their source names now.
 
 use std::{
+    collections::BTreeMap,
     error::Error,
     sync::{Arc, atomic::Ordering},
 };
 
 pub use ottla_health::queues::Obstacle;
 use ottla_health::queues::{Target, obstacle};
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{RecordBatch, TimestampMs};
 use ottla_storage::{Destination, QueueChange, Route, RouteSummary, StateStoreError};
 
@@ -36,9 +36,8 @@ pub struct Waiting {
 
 impl Delivery {
     /// Sorted by topic.
-    #[boxed]
     pub async fn waiting(&self) -> Result<Vec<Waiting>, StateStoreError> {
-        let mut sums = SortedMap::new();
+        let mut sums = BTreeMap::new();
         for mut summary in self.env.storage.groups().routes().await? {
             if let Some(outgoing) = Outgoing::of(&summary.route) {
                 (summary.route, summary.records) = (outgoing.origin, outgoing.records);

@@ -1,6 +1,7 @@
 //! Reads the pending records of several routes in steps, roughly by due time. So one cursor tells how far all routes are read.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_records::TimestampMs;
 use ottla_storage::{PendingRecord, QueueStore, RouteSummary, StateStoreError};
 
@@ -11,7 +12,7 @@ pub(super) struct Scan {
     pub(super) routes: Vec<RouteSummary>,
     start: Cursor,
     /// The routes that may have more records: how far each is read, and its index.
-    open: SortedSet<(Cursor, usize)>,
+    open: BTreeSet<(Cursor, usize)>,
 }
 
 impl Scan {

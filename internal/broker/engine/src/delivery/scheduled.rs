@@ -2,11 +2,10 @@
 //!
 //! A cancellation and an append both begin with a commit that takes the record from its route. So only one of them gets it.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{Record, RecordBatch, TimestampMs};
 use ottla_security::Operation;
 use ottla_storage::{Destination, PendingRecord, QueueChange, Route, RouteSummary, StateStoreError};
@@ -113,7 +112,6 @@ impl ScheduleCall {
 
 impl Delivery {
     /// The caller must check the call's [permission](ScheduleCall::operation).
-    #[boxed]
     pub async fn answer_schedule_call(&self, call: &ScheduleCall) -> Result<Value, ScheduleError> {
         let (source, key, after, limit) =
             (&*call.topic, call.key()?, call.cursor()?, call.limit.unwrap_or(PAGE.0));
@@ -183,10 +181,10 @@ impl Delivery {
 
     async fn list(&self, scan: &mut Scan, key: Option<&Bytes>, limit: usize) -> Result<Value, ScheduleError> {
         let _turn = turn(&self.waiting.listing).await?;
-        let (mut items, deadline) = (SortedMap::<Cursor, Value>::new(), Instant::now() + PATIENCE);
+        let (mut items, deadline) = (BTreeMap::<Cursor, Value>::new(), Instant::now() + PATIENCE);
         let bytes = if key.is_some() { STEP_BYTES } else { SHORT_STEP_BYTES };
         // One item more than the limit shows that another page follows.
-        let has_space = |items: &SortedMap<Cursor, Value>, at: Cursor| {
+        let has_space = |items: &BTreeMap<Cursor, Value>, at: Cursor| {
             items.len() <= limit || items.last_key_value().is_some_and(|(last, _)| at < *last)
         };
         while let Some((summary, cursor)) = scan.route().zip(scan.cursor())

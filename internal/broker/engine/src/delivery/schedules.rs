@@ -1,9 +1,8 @@
 //! Schedules. The leader reads the committed records of a topic with `schedule.target`. One commit stores their copies as pending
 //! records and moves its position, which is the row of the empty group. Retention and compaction stop at that position.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Offset, Record};
 use ottla_storage::{
     Destination, Log, PendingRecord, QueueChange, ReadError, Route, ShareKey, ShareRow, StateStoreError,
@@ -60,7 +59,7 @@ impl Delivery {
     /// Never returns.
     pub(super) async fn read_schedules(&self, watcher: &Watcher) {
         let (mut topics, mut shards, mut positions) =
-            (self.catalog.topic_changes(), ShardWatch::new(&self.env.ownership), SortedMap::new());
+            (self.catalog.topic_changes(), ShardWatch::new(&self.env.ownership), BTreeMap::new());
         loop {
             let sources = self.sources();
             positions.retain(|key, _| sources.binary_search_by_key(&key, |it| &it.0).is_ok());
@@ -68,7 +67,7 @@ impl Delivery {
                 sleep(IDLE_INTERVAL).await;
             }
             let watch = watcher.watch(sources.iter().map(|(_, it)| it.log()));
-            let mut paused = SortedMap::new();
+            let mut paused = BTreeMap::new();
             loop {
                 let mut has_more = false;
                 // A step after a pause claims the position again. That would make the cancellation of a full schedule fail.
@@ -112,7 +111,7 @@ impl Delivery {
                 sources.push((key, Source { topic: topic.clone(), partition, target: target.clone() }));
             }
         }
-        sources.lean_sort_by(|one, other| one.0.cmp(&other.0));
+        sources.sort_by(|one, other| one.0.cmp(&other.0));
         sources
     }
 

@@ -1,9 +1,8 @@
 //! The acknowledged records that a schedule has not copied yet. A list or a cancellation must not overlook them.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{Offset, Record};
 use ottla_storage::{Log, QueueChange, ReadError, ShareRow, StateStoreError, gaps::gaps_of};
 use thiserror::Error;
@@ -36,7 +35,7 @@ pub(super) enum Incomplete {
 /// The offsets that are left after a wait.
 #[derive(Default)]
 struct Unread {
-    offsets: SortedMap<usize, Range<i64>>,
+    offsets: BTreeMap<usize, Range<i64>>,
     leaderless: Vec<usize>,
     followed: Followed,
 }

@@ -3,9 +3,8 @@
 mod causes;
 mod streak;
 
-use std::{fmt::Display, sync::Arc};
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_storage::{
     Clock,
     conditions::{Case, Conditions, Named},
@@ -24,7 +23,7 @@ pub struct Failures {
     pub(crate) conditions: Conditions,
     pub(crate) notices: Arc<Notices>,
     /// The recent failures of each kind of work.
-    pub(crate) streaks: Mutex<SortedMap<&'static str, Streak>>,
+    pub(crate) streaks: Mutex<BTreeMap<&'static str, Streak>>,
 }
 
 impl Failures {

@@ -11,7 +11,6 @@ use ottla_coordinator::{
     classic::{self, Answer, Claim, ClassicEffects, ClassicGroup, GroupState, Joining, Leaving, Syncing},
     consumer::{CommitVia, Topics},
 };
-use ottla_lean::boxed;
 use ottla_storage::{GroupKind, OffsetRow, StoredGroup};
 
 use super::{
@@ -72,7 +71,6 @@ pub struct LeavingMember {
 
 impl Groups {
     /// Joins a classic group, or joins it again (JoinGroup). Returns when the rebalance is complete.
-    #[boxed]
     pub async fn join(&self, group: &str, joining: Joining) -> Result<classic::Joined, GroupError> {
         let answer = self.ask_classic(group, move |group, step, token| {
             if let Some(consumers) = Consumers::with_members(group) {
@@ -89,7 +87,6 @@ impl Groups {
     }
 
     /// Fetches a member's assignment in a classic group (SyncGroup).
-    #[boxed]
     pub async fn sync(&self, group: &str, request: SyncRequest) -> Result<classic::Synced, GroupError> {
         let answer = self.ask_classic(group, move |group, step, token| {
             let SyncRequest { member, protocol_type, protocol, assignments } = &request;
@@ -113,7 +110,6 @@ impl Groups {
 
     /// Removes members that leave a classic group (LeaveGroup). Returns the outcome for each, in the same
     /// order.
-    #[boxed]
     pub async fn leave(
         &self,
         group: &str,

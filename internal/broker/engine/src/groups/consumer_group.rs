@@ -3,7 +3,12 @@
 //! A classic group of consumers becomes such a group when the first KIP-848 member joins. It still serves its classic
 //! members, and becomes classic again when only those are left.
 
-use std::{collections::HashMap, future::ready, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    future::ready,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_coordinator::{
     InstanceId, MemberEpoch, MemberId, Token,
@@ -11,7 +16,6 @@ use ottla_coordinator::{
     classic::{self, ClassicGroup, Joining, Leaving, Syncing},
     consumer::{self, Accepted, Change, ConsumerGroup, Heartbeat, Pattern, Topics},
 };
-use ottla_lean::{LeanSort, SortedSet, boxed};
 use ottla_storage::{GroupChange, GroupKind, OffsetRow, StoredGroup};
 
 use super::{
@@ -31,7 +35,6 @@ use crate::fetch_positions::Fetcher;
 impl Groups {
     /// Handles the heartbeat of a KIP-848 group's member, which joins, stays or leaves
     /// (ConsumerGroupHeartbeat). `sender` is `None` if permissions are not checked.
-    #[boxed]
     pub async fn consumer_heartbeat(
         &self,
         group: &str,
@@ -61,7 +64,6 @@ impl Groups {
     /// Finds the topics that a regular expression in a subscription matches now (KIP-848). The expression
     /// must match a topic's whole name, so it needs no anchors. Topics that the subscriber may not describe
     /// are left out.
-    #[boxed]
     pub async fn resolve(&self, subscriber: Option<Subscriber>, pattern: &str) -> Pattern {
         self.resolver().resolve(self.parts(), subscriber, pattern).await
     }
@@ -169,7 +171,7 @@ impl Consumers {
         if changes.is_empty() {
             return;
         }
-        let (mut members, mut group_changed) = (SortedSet::new(), !step.is_stored);
+        let (mut members, mut group_changed) = (BTreeSet::new(), !step.is_stored);
         for change in changes {
             match change {
                 Change::Group | Change::AssignmentEpoch | Change::Pattern(_) => group_changed = true,
@@ -337,7 +339,7 @@ fn convert(
     let rows =
         converted.member_ids().filter_map(|id| Some(consumer_member_row(id, converted.stored_member(id)?)));
     let mut members = Vec::from_iter(rows);
-    members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
+    members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
     step.outcome.changes = vec![
         GroupChange::PutGroup(consumer_row(&step.id, &converted, step.context.parts.env.clock.wall())),
         GroupChange::ReplaceMembers { group: step.id.clone(), members },

@@ -2,7 +2,8 @@
 //!
 //! Each deletion has its own task, so it is logged even if its caller is dropped.
 
-use ottla_lean::{SortedSet, boxed, task::spawn};
+use std::collections::BTreeSet;
+
 use ottla_records::TopicId;
 use ottla_storage::OffsetKey;
 
@@ -10,10 +11,9 @@ use super::{error::GroupError, handle::Groups};
 use crate::{Requester, notices::quoted};
 
 /// See [`Groups::delete`].
-#[boxed]
 pub async fn delete_group(groups: &Groups, requester: &Requester, group: &str) -> Result<(), GroupError> {
     let Deletion { groups, requester, group } = Deletion::new(groups, requester, group);
-    let task = spawn(async move {
+    let task = tokio::spawn(async move {
         groups.delete(&group).await?;
         tracing::info!("deleted the group {}, because of {requester}", quoted(&group));
         Ok(())
@@ -22,7 +22,6 @@ pub async fn delete_group(groups: &Groups, requester: &Requester, group: &str) -
 }
 
 /// See [`Groups::delete_offsets`].
-#[boxed]
 pub async fn delete_offsets(
     groups: &Groups,
     requester: &Requester,
@@ -30,7 +29,7 @@ pub async fn delete_offsets(
     keys: Vec<OffsetKey>,
 ) -> Result<Vec<bool>, GroupError> {
     let deletion = Deletion::new(groups, requester, group);
-    let task = spawn(async move {
+    let task = tokio::spawn(async move {
         let deleted = deletion.groups.delete_offsets(&deletion.group, keys.clone()).await?;
         let gone = keys.iter().zip(&deleted).filter(|(_, is_deleted)| **is_deleted);
         deletion.log_offsets(gone.map(|(key, _)| key.topic).collect());
@@ -40,7 +39,6 @@ pub async fn delete_offsets(
 }
 
 /// See [`Groups::delete_share_offsets`].
-#[boxed]
 pub async fn delete_share_offsets(
     groups: &Groups,
     requester: &Requester,
@@ -48,7 +46,7 @@ pub async fn delete_share_offsets(
     topics: Vec<TopicId>,
 ) -> Result<(), GroupError> {
     let deletion = Deletion::new(groups, requester, group);
-    let task = spawn(async move {
+    let task = tokio::spawn(async move {
         deletion.groups.delete_share_offsets(&deletion.group, topics.clone()).await?;
         deletion.log_offsets(topics.into_iter().collect());
         Ok(())
@@ -68,7 +66,7 @@ impl Deletion {
         Self { groups: groups.clone(), requester, group: group.into() }
     }
 
-    fn log_offsets(&self, ids: SortedSet<TopicId>) {
+    fn log_offsets(&self, ids: BTreeSet<TopicId>) {
         let topics = self.groups.parts().catalog.topics();
         let names = Vec::from_iter(ids.iter().filter_map(|id| Some(&topics.with_id(*id)?.name)));
         if !names.is_empty() {

@@ -4,7 +4,7 @@
 //! database can read it. Bytes that only clients understand are encoded as base64. If a document cannot be
 //! read, the error names the group, and no value is guessed.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD_NO_PAD as BASE64};
 use bytes::Bytes;
@@ -15,7 +15,6 @@ use ottla_coordinator::{
     share::MemberProfile,
     streams,
 };
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{GroupChange, GroupKind, GroupRow, MemberRow, StoredGroup};
 use serde::{
@@ -98,7 +97,7 @@ struct ClassicMemberDocument {
 struct ConsumerDocument {
     topics_hash: u64,
     assignment_epoch: i32,
-    patterns: SortedMap<Arc<str>, Vec<Arc<str>>>,
+    patterns: BTreeMap<Arc<str>, Vec<Arc<str>>>,
     /// When the last member left. In the row's `empty_since`, it would delay the expiry of offsets. Release 0.6 ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     left_at: Option<i64>,
@@ -111,12 +110,12 @@ struct ConsumerMemberDocument {
     pattern: Option<Arc<str>>,
     assignor: Option<String>,
     rebalance_timeout_ms: u64,
-    target: SortedMap<String, Vec<i32>>,
+    target: BTreeMap<String, Vec<i32>>,
     epoch: i32,
     previous_epoch: i32,
     state: MemberStateDocument,
-    assigned: SortedMap<String, Vec<(i32, i32)>>,
-    pending: SortedMap<String, Vec<(i32, i32)>>,
+    assigned: BTreeMap<String, Vec<(i32, i32)>>,
+    pending: BTreeMap<String, Vec<(i32, i32)>>,
     /// Additional data of a member that uses the classic protocol. Since version 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     classic: Option<ClassicInConsumerDocument>,
@@ -167,7 +166,7 @@ pub(super) fn classic_rows(
         ),
     };
     let mut members: Vec<MemberRow> = stored.members.iter().map(member).collect();
-    members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
+    members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
     StoredGroup {
         row: GroupRow {
             id: id.clone(),
@@ -467,19 +466,19 @@ fn at(topic: TopicId, index: i32) -> TopicPartition {
 }
 
 /// Groups values of partitions by topic id.
-fn topics_of<V>(partitions: impl Iterator<Item = (TopicPartition, V)>) -> SortedMap<String, Vec<V>> {
-    let mut topics: SortedMap<String, Vec<V>> = SortedMap::new();
+fn topics_of<V>(partitions: impl Iterator<Item = (TopicPartition, V)>) -> BTreeMap<String, Vec<V>> {
+    let mut topics: BTreeMap<String, Vec<V>> = BTreeMap::new();
     for (partition, value) in partitions {
         topics.entry(partition.topic.to_string()).or_default().push(value);
     }
     topics
 }
 
-fn epochs_of(partitions: &Partitions<MemberEpoch>) -> SortedMap<String, Vec<(i32, i32)>> {
+fn epochs_of(partitions: &Partitions<MemberEpoch>) -> BTreeMap<String, Vec<(i32, i32)>> {
     topics_of(partitions.entries().map(|(partition, epoch)| (partition, (partition.partition.0, epoch.0))))
 }
 
-fn partitions_of<V>(topics: SortedMap<String, Vec<V>>) -> impl Iterator<Item = Result<(TopicId, V), String>> {
+fn partitions_of<V>(topics: BTreeMap<String, Vec<V>>) -> impl Iterator<Item = Result<(TopicId, V), String>> {
     topics.into_iter().flat_map(|(topic, values)| {
         let id: Result<TopicId, String> =
             topic.parse().map_err(|error| format!("'{topic}' is not a topic id: {error}"));
@@ -487,7 +486,7 @@ fn partitions_of<V>(topics: SortedMap<String, Vec<V>>) -> impl Iterator<Item = R
     })
 }
 
-fn with_epochs(topics: SortedMap<String, Vec<(i32, i32)>>) -> Result<Partitions<MemberEpoch>, String> {
+fn with_epochs(topics: BTreeMap<String, Vec<(i32, i32)>>) -> Result<Partitions<MemberEpoch>, String> {
     partitions_of(topics)
         .map(|found| found.map(|(topic, (index, epoch))| (at(topic, index), MemberEpoch(epoch))))
         .collect()

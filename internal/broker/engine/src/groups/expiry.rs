@@ -9,10 +9,12 @@
 //!
 //! The store finds groups with old offsets. The owner task of the groups makes the final decision, because only it knows the members.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use ottla_coordinator::{consumer::Topics as _, share::ShareGroup};
-use ottla_lean::SortedSet;
 use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, OffsetKey, OffsetRow, StateStoreError,
@@ -174,7 +176,7 @@ impl Sweep<'_> {
         };
         let known = self.groups.parts().catalog.topics();
         let names = reading.interests.names().chain(reading.offsets.iter().map(|it| &it.topic_name));
-        let topics = Vec::from_iter(SortedSet::from_iter(names).into_iter().filter_map(|it| known.named(it)));
+        let topics = Vec::from_iter(BTreeSet::from_iter(names).into_iter().filter_map(|it| known.named(it)));
         // A topic that waits for a group would keep its records for ever without the group's offsets.
         if topics.iter().any(|topic| awaits(topic, &reading.id)) {
             return Ok(());

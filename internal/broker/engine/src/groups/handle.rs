@@ -1,12 +1,14 @@
 //! The handle through which protocol adapters use groups, and the requests that list, describe and delete them.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use ottla_coordinator::consumer::EmbeddedProtocol;
-use ottla_lean::{SortedMap, boxed};
 use ottla_storage::{GroupStore, conditions::Named};
 use tokio::sync::oneshot;
 
@@ -53,9 +55,8 @@ impl std::fmt::Debug for Groups {
 
 impl Groups {
     /// All groups that this broker coordinates, sorted by name (ListGroups).
-    #[boxed]
     pub async fn list(&self) -> Result<Vec<GroupOverview>, GroupError> {
-        let mut groups = SortedMap::new();
+        let mut groups = BTreeMap::new();
         let mut last: Option<Arc<str>> = None;
         loop {
             let page = self.store().list_groups(last.as_deref(), LIST_PAGE).await?;
@@ -75,7 +76,6 @@ impl Groups {
 
     /// Describes a group if it exists (DescribeGroups, ConsumerGroupDescribe). A group that only has
     /// committed offsets is described as an empty classic group.
-    #[boxed]
     pub async fn describe(&self, group: &str) -> Result<Option<GroupDescription>, GroupError> {
         let described = self.run(group, |group, step| {
             Ok((!group.is_blank()).then(|| group.machine.describe(&step.topics())))
@@ -87,7 +87,6 @@ impl Groups {
     }
 
     /// Deletes a group without members, and its offsets (DeleteGroups).
-    #[boxed]
     pub async fn delete(&self, group: &str) -> Result<(), GroupError> {
         if self.run_short(group, |group, _| Ok(group.interests.is_empty())).await? {
             self.check_exists(group).await?;
@@ -109,7 +108,6 @@ impl Groups {
     }
 
     /// Makes all members of a group give up their partitions, and assigns them again. Returns whether it has members.
-    #[boxed]
     pub async fn force_rebalance(&self, group: &str) -> Result<bool, GroupError> {
         self.run(group, |group, step| {
             group.machine.force_rebalance(step);
@@ -119,7 +117,6 @@ impl Groups {
     }
 
     /// Waits until the owner has answered. Returns `false` if it has ended.
-    #[boxed]
     pub async fn ping(&self) -> bool {
         let (ping, answer) = oneshot::channel();
         self.table().send(Message::Ping(ping));

@@ -125,7 +125,6 @@ impl Share {
 
 #[cfg(test)]
 mod tests {
-    use ottla_lean::task::spawn;
 
     use super::*;
 
@@ -162,7 +161,7 @@ mod tests {
         let responses = pool.try_reserve(16 * PIECE).unwrap();
         let mut share = Share::new(pool, GROUPS);
         assert_eq!(share.check(10), Err(Short::ForNow));
-        let asked = spawn(share.ask(10).unwrap());
+        let asked = tokio::spawn(share.ask(10).unwrap());
         assert!(share.ask(10).is_none(), "only one reservation is pending at a time");
         drop(responses);
         share.grant(asked.await.unwrap());

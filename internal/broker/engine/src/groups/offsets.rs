@@ -1,7 +1,6 @@
 //! Commits, fetches and deletes offsets. They exist only as rows, and the group in memory decides who may use them.
 
 use ottla_coordinator::{classic, consumer::Topics as _};
-use ottla_lean::boxed;
 use ottla_records::TopicId;
 use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
 use tokio::sync::oneshot;
@@ -107,7 +106,6 @@ impl Groups {
     /// A group without them moves only in the partitions in which it has an offset.
     ///
     /// Such members are removed in the same step, so that they cannot commit their positions again. They join again by themselves.
-    #[boxed]
     pub(crate) async fn restart_at(
         &self,
         group: &str,
@@ -185,14 +183,12 @@ impl Groups {
 
     /// The partitions for which open transactions have offsets of the group, sorted. Ask before you fetch offsets:
     /// a transaction may commit in between.
-    #[boxed]
     pub async fn unstable_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, GroupError> {
         Ok(self.store().pending_offsets(group).await?)
     }
 
     /// The group's committed offsets for these partitions (OffsetFetch), in the order of `keys`. Partitions
     /// without an offset are left out. If there is a `claim`, it must name a member in its current epoch.
-    #[boxed]
     pub async fn fetch_offsets(
         &self,
         group: &str,
@@ -205,7 +201,6 @@ impl Groups {
     }
 
     /// One page of all the group's offsets: at most `max`, beginning at `from`.
-    #[boxed]
     pub async fn fetch_offset_page(
         &self,
         group: &str,
@@ -251,7 +246,6 @@ impl Groups {
 
     /// Deletes the group's offsets for these partitions (OffsetDelete). Returns for each, in the same order,
     /// whether it was deleted. Offsets of a topic that a member subscribes to are kept. After an error, all are kept.
-    #[boxed]
     pub async fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Result<Vec<bool>, GroupError> {
         self.check_exists(group).await?;
         self.check_topics(group, &keys, |key| key.topic).await?;

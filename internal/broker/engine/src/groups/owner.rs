@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::join_all};
-use ottla_lean::boxed;
 use tokio::{sync::mpsc, time::sleep};
 
 use super::{
@@ -47,7 +46,6 @@ impl Owner {
     ///
     /// # Errors
     /// If the store fails, or if the stored state of a group cannot be read.
-    #[boxed]
     pub async fn load(parts: Arc<GroupParts>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
         let (to_owner, messages) = mpsc::unbounded_channel();
         let table = Arc::new(Table::new(parts.clone(), to_owner));
@@ -82,7 +80,6 @@ impl Owner {
     }
 
     /// Serves requests until all handles are gone, then finishes pending changes.
-    #[boxed]
     pub async fn run(mut self) {
         self.serve().await;
         while self.scheduler.writes.next().await.is_some() {}

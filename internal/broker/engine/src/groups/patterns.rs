@@ -9,7 +9,6 @@
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_coordinator::consumer::Pattern;
-use ottla_lean::task::spawn_blocking;
 use ottla_security::{Client, Operation, ResourceKind};
 use ottla_text::regex::{LARGE_CLASSES_MAX, large_classes, may_set_flag};
 use regex_automata::{Anchored, Input, meta};
@@ -17,7 +16,7 @@ use regex_syntax::{
     ParserBuilder,
     hir::{Hir, Look},
 };
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::{parts::GroupParts, pattern_syntax};
 

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_lean::boxed;
 use ottla_records::{LogId, Offset, PartitionIndex, TopicId};
 use ottla_storage::{Log, OffsetKey, PeerService, Shard};
 use serde::Serialize;
@@ -99,7 +98,6 @@ impl Groups {
     /// The offsets at which the group starts in these partitions, which have no commit. If a member asks, the brokers watch its start in the others.
     ///
     /// `has_commits` tells whether the caller has found commits in other partitions.
-    #[boxed]
     pub async fn fetch_positions(
         &self,
         group: &str,
@@ -148,7 +146,6 @@ impl Groups {
     }
 
     /// The positions of a group that has committed, by topic. A commit in the same partition wins.
-    #[boxed]
     pub async fn list_positions(
         &self,
         group: &str,
@@ -165,7 +162,6 @@ impl Groups {
     /// The first records of the partitions in which these commits of a member lie before them.
     ///
     /// Some clients compare their commit with the bounds themselves, and would go to the end without a fetch.
-    #[boxed]
     pub async fn raise_commits(
         &self,
         group: &str,
@@ -185,7 +181,6 @@ impl Groups {
     }
 
     /// Tells all brokers that a client has created a topic after this log. If it is a consumer, it will soon join at any of them.
-    #[boxed]
     pub async fn announce_creator(&self, consumer: Consumer, newest_log: LogId) {
         let env = &self.parts().env;
         env.consumer_watch.creators.add(consumer.fetcher, newest_log, env.clock.monotonic());

@@ -7,7 +7,6 @@ use ottla_coordinator::{
     MemberId, Token,
     classic::{Answer, Leaving},
 };
-use ottla_lean::boxed;
 
 use super::{classic_group::remove_members, error::GroupError, group::Group, handle::Groups, step::Step};
 use crate::{Topic, fetch_positions::Fetcher, notices::quoted};
@@ -18,7 +17,6 @@ const AFTER_START_MS: i64 = 600_000;
 impl Groups {
     /// Call it before a client learns that its position is beyond the end of a partition of this topic. It affects only the groups
     /// in which that client reads the topic, each at most once after the restart of a single broker.
-    #[boxed]
     pub async fn note_fetch_beyond_end(&self, fetcher: Fetcher, topic: &Topic) {
         let env = &self.parts().env;
         let is_recent = |time| env.time.millis_since(time) <= AFTER_START_MS;

@@ -1,10 +1,14 @@
 //! The owner's work on single groups: it loads them, runs their steps, stores the changes, and evicts them.
 
-use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::stream::FuturesUnordered;
 use ottla_coordinator::classic::ClassicGroup;
-use ottla_lean::SortedSet;
 use ottla_storage::{BoxFuture, GroupKind, StateStoreError, StoredGroup, conditions::Named};
 
 use super::{
@@ -32,7 +36,7 @@ pub(super) struct Scheduler {
     pub(super) context: StepContext,
     /// The changes that are being stored. Each group has at most one write here.
     pub(super) writes: FuturesUnordered<BoxFuture<Event>>,
-    deadlines: SortedSet<(Duration, Arc<str>)>,
+    deadlines: BTreeSet<(Duration, Arc<str>)>,
     /// Groups that must handle changed topics.
     topic_change_queue: VecDeque<Arc<str>>,
     /// Groups that had no members when they were added, the oldest first. Some may have members again.
@@ -46,7 +50,7 @@ impl Scheduler {
             table,
             context,
             writes: FuturesUnordered::new(),
-            deadlines: SortedSet::new(),
+            deadlines: BTreeSet::new(),
             topic_change_queue: VecDeque::new(),
             memberless: VecDeque::new(),
             memberless_max: MEMBERLESS_MAX,
@@ -195,8 +199,8 @@ impl Scheduler {
     }
 
     /// The regular expressions in the subscriptions of all groups.
-    pub(super) fn patterns(&self) -> SortedSet<SubscribedPattern> {
-        let mut patterns = SortedSet::new();
+    pub(super) fn patterns(&self) -> BTreeSet<SubscribedPattern> {
+        let mut patterns = BTreeSet::new();
         self.table
             .for_each(|_, entry| patterns.extend(entry.group.iter().flat_map(|it| it.machine.patterns())));
         patterns

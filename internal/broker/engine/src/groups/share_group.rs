@@ -8,7 +8,6 @@ use ottla_coordinator::{
     consumer::{Accepted, Topics},
     share::{Changed, Heartbeat, ShareGroup},
 };
-use ottla_lean::boxed;
 use ottla_records::{Offset, PartitionIndex, TopicId};
 use ottla_storage::{
     GroupChange, GroupKind, OffsetKey, OffsetRow, QueueChange, ShareKey, ShareRow, StoredGroup,
@@ -34,7 +33,6 @@ const PAIRS_MAX: usize = 4096;
 
 impl Groups {
     /// Handles the heartbeat of a member, which joins, stays or leaves (ShareGroupHeartbeat).
-    #[boxed]
     pub async fn share_heartbeat(&self, group: &str, heartbeat: Heartbeat) -> Result<Accepted, GroupError> {
         let may_create = heartbeat.member_epoch == MemberEpoch::JOINS;
         self.run_as_share(group, may_create, move |shares, step| {
@@ -50,7 +48,6 @@ impl Groups {
     }
 
     /// Lets a group without members start again at these offsets (AlterShareGroupOffsets). It creates a missing group.
-    #[boxed]
     pub async fn reset_share_offsets(
         &self,
         group: &str,
@@ -77,7 +74,6 @@ impl Groups {
     }
 
     /// Makes a group without members forget these topics (DeleteShareGroupOffsets).
-    #[boxed]
     pub async fn delete_share_offsets(&self, group: &str, topics: Vec<TopicId>) -> Result<(), GroupError> {
         self.change_share_offsets(group, false, move |step| {
             topics

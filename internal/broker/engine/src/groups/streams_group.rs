@@ -10,7 +10,6 @@ use ottla_coordinator::{
     consumer::{self, Topics},
     streams::{Accepted, Heartbeat, Refusal, StreamsGroup, Subtopology},
 };
-use ottla_lean::boxed;
 use ottla_storage::{GroupChange, GroupKind, OffsetRow, StoredGroup};
 
 use super::{
@@ -27,7 +26,6 @@ use crate::{fetch_positions::Fetcher, is_internal, validate};
 
 impl Groups {
     /// Handles the heartbeat of a member, which joins, stays or leaves (StreamsGroupHeartbeat).
-    #[boxed]
     pub async fn streams_heartbeat(&self, group: &str, heartbeat: Heartbeat) -> Result<Accepted, GroupError> {
         let is_refused = |name: &str| is_internal(name) || validate(name).is_err();
         if let Some(name) =

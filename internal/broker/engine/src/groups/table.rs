@@ -6,9 +6,13 @@
 //!
 //! A request runs only when the queue before it is empty. So the requests to one group keep their order.
 
-use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::SortedMap;
 use ottla_storage::{Shard, Tenure};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
@@ -39,7 +43,7 @@ pub(super) enum Message {
 pub(super) struct Table {
     pub(super) parts: Arc<GroupParts>,
     /// Ordered maps, so that the owner visits groups in the same order in every run.
-    shards: Vec<Mutex<SortedMap<Arc<str>, Entry>>>,
+    shards: Vec<Mutex<BTreeMap<Arc<str>, Entry>>>,
     to_owner: mpsc::UnboundedSender<Message>,
 }
 
@@ -76,7 +80,7 @@ impl Table {
     }
 
     /// Locks the shard of a group.
-    pub(super) fn lock(&self, id: &str) -> MutexGuard<'_, SortedMap<Arc<str>, Entry>> {
+    pub(super) fn lock(&self, id: &str) -> MutexGuard<'_, BTreeMap<Arc<str>, Entry>> {
         self.shards[Shard::of_name(id).index()].lock()
     }
 

@@ -12,9 +12,8 @@ mod position;
 mod reading;
 mod total;
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_storage::{GroupKind, GroupListing, Log};
 
 pub use self::{
@@ -80,7 +79,7 @@ pub async fn measure(
         drop(own);
         groups.list().await?
     };
-    let mut overviews = SortedMap::new();
+    let mut overviews = BTreeMap::new();
     for GroupListing { id, kind, protocol_type, has_members } in foreign {
         let (kind, members) = (kind.unwrap_or(GroupKind::Classic), has_members.into());
         let state = if has_members { UNKNOWN_STATE } else { "Empty" };

@@ -3,9 +3,8 @@
 //! Only the consumer knows where it stands there: it may have started at the end, or it may be stuck at the beginning. So the records
 //! there count as uncommitted, and not as lag.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_records::Offset;
 
 use super::position::Position;
@@ -20,7 +19,7 @@ use crate::{
 
 /// The topics that a group reads. Its members share all partitions of these.
 pub struct Reading {
-    pub(super) assigned: SortedSet<Arc<str>>,
+    pub(super) assigned: BTreeSet<Arc<str>>,
     /// Whether it has had members. If so, it also reads the topics of its commits, even while it is stopped or rebalances.
     pub(super) has_subscribed: bool,
 }
@@ -64,8 +63,7 @@ impl Reading {
                 .extend((0..).map_while(|partition| Position::new(broker, topic, partition, Offset(-1))));
         }
         // The sort is stable, so a committed offset stays.
-        positions
-            .lean_sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+        positions.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
         positions.dedup_by(|one, other| one.topic == other.topic && one.partition == other.partition);
     }
 }

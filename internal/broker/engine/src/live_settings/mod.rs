@@ -5,12 +5,14 @@ mod causes;
 mod recent_users;
 mod route_owners;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
-use ottla_lean::SortedMap;
 use ottla_storage::{
     NOTE_SETTING, SettingsOwner, StateStoreError, Storage, TimeJudge,
     conditions::{Case, Named},
@@ -32,7 +34,7 @@ use crate::settings::{
 const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// The settings that clients gave to groups, by group.
-pub(crate) type OwnSettingsOfGroups = Arc<RwLock<SortedMap<Arc<str>, OwnGroupSettings>>>;
+pub(crate) type OwnSettingsOfGroups = Arc<RwLock<BTreeMap<Arc<str>, OwnGroupSettings>>>;
 
 #[derive(Debug)]
 pub struct LiveSettings {
@@ -42,8 +44,8 @@ pub struct LiveSettings {
     pub(crate) configurations: RwLock<Configurations>,
     pub(crate) broker: RwLock<Arc<BrokerSettings>>,
     pub(crate) groups: OwnSettingsOfGroups,
-    pub(crate) client_metrics: RwLock<SortedMap<Arc<str>, ClientMetricsSettings>>,
-    pub(crate) route_owners: RwLock<SortedMap<RouteKey, RouteOwner>>,
+    pub(crate) client_metrics: RwLock<BTreeMap<Arc<str>, ClientMetricsSettings>>,
+    pub(crate) route_owners: RwLock<BTreeMap<RouteKey, RouteOwner>>,
     pub(crate) disconnections: RwLock<RecentUsers>,
     /// Rises with each change to the settings of the broker or of a group.
     pub(crate) version: AtomicU64,
@@ -57,8 +59,8 @@ impl LiveSettings {
         configured: BrokerSettings,
     ) -> Result<Self, StateStoreError> {
         let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
-        let (mut groups, mut client_metrics) = (SortedMap::new(), SortedMap::new());
-        let (mut route_owners, mut ignored) = (SortedMap::new(), Vec::new());
+        let (mut groups, mut client_metrics) = (BTreeMap::new(), BTreeMap::new());
+        let (mut route_owners, mut ignored) = (BTreeMap::new(), Vec::new());
         let all = storage.settings().load_settings().await?;
         let note = all.get(&note_owner(RecentUsers::DISCONNECTED)).and_then(|it| it.get(NOTE_SETTING));
         let disconnections = RecentUsers::read(note.map(String::as_str));

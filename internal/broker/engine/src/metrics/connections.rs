@@ -1,7 +1,7 @@
 //! The list of open connections.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     net::SocketAddr,
     ops::Deref,
     sync::{
@@ -10,7 +10,6 @@ use std::{
     },
 };
 
-use ottla_lean::SortedSet;
 use ottla_records::TimestampMs;
 use ottla_storage::Counter;
 use parking_lot::Mutex;
@@ -71,7 +70,7 @@ impl Connections {
     }
 
     /// Tells the connections of these users to close, and those that are logging in as one of them. Returns how many.
-    pub(crate) fn revoke(&self, users: &SortedSet<Box<str>>, spared: Option<&Arc<Connection>>) -> usize {
+    pub(crate) fn revoke(&self, users: &BTreeSet<Box<str>>, spared: Option<&Arc<Connection>>) -> usize {
         let mut revoked = self.all();
         revoked.retain(|connection| spared.is_none_or(|it| !Arc::ptr_eq(it, connection)));
         revoked.retain(|connection| {

@@ -14,7 +14,6 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
-use ottla_lean::boxed;
 use ottla_storage::Counter;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -110,7 +109,6 @@ impl Metrics {
     }
 
     /// Waits for the next request or append. Only one task may call this.
-    #[boxed]
     pub async fn activity(&self) {
         self.is_activity_awaited.store(true, Ordering::Relaxed);
         self.activity.notified().await;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ottla_health::shortened;
-use ottla_lean::boxed;
 use ottla_records::TimestampMs;
 use ottla_storage::{
     GroupStore, NOTE_SETTING, ORDER_TOPIC, SettingStore, StateStoreError, StoredSettings, TopicRow,
@@ -17,7 +16,6 @@ use crate::internal::MARK_PREFIX;
 const GROUP_PAGE: usize = 64;
 
 /// Call it before you mark the topics, so that a crash cannot hide the loss. The logs are closed, so the unread records are not counted.
-#[boxed]
 pub async fn note_offline_deletion(
     groups: &dyn GroupStore,
     settings: &dyn SettingStore,

@@ -1,9 +1,8 @@
 //! Kafka's keys and values in `__consumer_offsets`. They have old versions, because many monitors know no newer ones.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes};
-use ottla_lean::SortedMap;
 use ottla_storage::{OffsetRow, StoredGroup};
 
 const OFFSET_KEY: i16 = 1;
@@ -15,7 +14,7 @@ pub(crate) struct GroupMetadata {
     pub protocol: Option<Arc<str>>,
     pub leader: Option<Arc<str>>,
     /// By member id.
-    pub members: SortedMap<Arc<str>, MemberMetadata>,
+    pub members: BTreeMap<Arc<str>, MemberMetadata>,
 }
 
 #[derive(Default)]
@@ -98,7 +97,7 @@ pub(crate) fn subscription(topics: &[Arc<str>]) -> Bytes {
 }
 
 /// An assignment as a classic consumer writes it, with empty user data.
-pub(crate) fn assignment(topics: &SortedMap<&str, Vec<i32>>) -> Bytes {
+pub(crate) fn assignment(topics: &BTreeMap<&str, Vec<i32>>) -> Bytes {
     let mut out = versioned(0);
     out.put_i32(topics.len() as i32);
     for (topic, partitions) in topics {

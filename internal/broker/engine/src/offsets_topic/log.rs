@@ -10,14 +10,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::task::spawn_blocking;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
     OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Shard, TimeQuery,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use tokio::time::Instant;
+use tokio::{task::spawn_blocking, time::Instant};
 
 use super::{
     extent::Extent,

@@ -1,7 +1,8 @@
 //! Describes a stored group for `__consumer_offsets`. Lag monitors know only classic groups, so every group looks like one.
 
+use std::collections::BTreeMap;
+
 use ottla_coordinator::{classic, consumer};
-use ottla_lean::SortedMap;
 use ottla_storage::{GroupKind, StoredGroup};
 
 use super::format::{GroupMetadata, MemberMetadata, assignment, subscription};
@@ -36,7 +37,7 @@ impl GroupMetadata {
 
     fn of_consumer(group: &consumer::Stored, topics: &Topics) -> Self {
         let members = group.members.iter().map(|(id, member)| {
-            let mut assigned = SortedMap::<&str, Vec<i32>>::new();
+            let mut assigned = BTreeMap::<&str, Vec<i32>>::new();
             for (at, _) in group.currents.get(id).into_iter().flat_map(|it| it.assigned.entries()) {
                 if let Some(topic) = topics.with_id(at.topic) {
                     assigned.entry(&topic.name).or_default().push(at.partition.0);

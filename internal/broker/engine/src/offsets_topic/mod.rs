@@ -20,7 +20,6 @@ mod scan;
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::{boxed, task::spawn};
 use ottla_storage::Log;
 use tokio::time::{Instant, timeout};
 
@@ -52,7 +51,6 @@ impl OffsetsTopic {
     }
 
     /// Brings a log up to date, if it [needs that](Self::needs_refresh).
-    #[boxed]
     pub async fn refresh(self: &Arc<Self>, log: &Arc<dyn Log>) {
         if self.needs_refresh(log) {
             self.begin_refresh(log);
@@ -70,7 +68,6 @@ impl OffsetsTopic {
 
     /// Like [`refresh`](Self::refresh), for a client that asks only for the end of the log. While the log has no reader, this
     /// reserves offsets instead of scanning.
-    #[boxed]
     pub async fn refresh_end(self: &Arc<Self>, log: &Arc<dyn Log>) {
         if !self.needs_refresh(log) {
             return;
@@ -103,7 +100,7 @@ impl OffsetsTopic {
             && next.is_none_or(|(scanned, due)| scanned != epoch || due <= Instant::now())
         {
             let topic = self.clone();
-            spawn(async move {
+            tokio::spawn(async move {
                 let begun = Instant::now();
                 topic.scan(epoch).await;
                 let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX);

@@ -4,11 +4,10 @@
 
 use std::{mem, sync::Arc};
 
-use ottla_lean::task::spawn_blocking;
 use ottla_records::LeaderEpoch;
 use ottla_storage::{GroupKind, GroupListing, ReadError, StateStoreError};
 use thiserror::Error;
-use tokio::task::yield_now;
+use tokio::task::{spawn_blocking, yield_now};
 
 use super::{
     OffsetsTopic,

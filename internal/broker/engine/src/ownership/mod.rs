@@ -6,6 +6,7 @@
 mod alone;
 
 use std::{
+    collections::BTreeMap,
     io,
     sync::{
         Arc,
@@ -16,7 +17,6 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{
     AppendError, BoxFuture, Cluster, ClusterView, Log, LogProducers, Node, PeerService, Shard, Storage,
@@ -135,8 +135,8 @@ impl Ownership {
     pub fn reading_zones<'a>(
         &self,
         brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
-    ) -> Option<(SortedMap<String, Vec<i32>>, usize)> {
-        let (mut by_zone, settings) = (SortedMap::<String, Vec<i32>>::new(), self.settings.broker());
+    ) -> Option<(BTreeMap<String, Vec<i32>>, usize)> {
+        let (mut by_zone, settings) = (BTreeMap::<String, Vec<i32>>::new(), self.settings.broker());
         let cluster = self.has_followers().then(|| self.peers())?;
         for (node, zone) in brokers {
             if node != settings.node_id && !cluster.answers_calls(node) {

@@ -10,7 +10,6 @@ use std::{
 };
 
 use ottla_health::consumers::DAY_MS;
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, Offset, TopicId};
 use ottla_storage::OffsetRow;
 use serde::{Deserialize, Serialize};
@@ -33,7 +32,7 @@ const IDLE_MAX: usize = 10_000;
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Interests {
-    topics: SortedMap<Arc<str>, Interest>,
+    topics: BTreeMap<Arc<str>, Interest>,
     /// Without a commit, the group loses its positions when its members have gone.
     has_committed: bool,
     /// When the group first had members or a commit. `None` if that is unknown.
@@ -319,14 +318,14 @@ impl Interests {
         let mut idle = Vec::from_iter(idle);
         let excess = idle.len().saturating_sub(IDLE_MAX);
         if excess > 0 {
-            idle.lean_sort();
+            idle.sort();
             idle[..excess].iter().for_each(|(_, name)| self.forget(name));
         }
         excess
     }
 }
 
-fn interest_in<'a>(all: &'a mut SortedMap<Arc<str>, Interest>, topic: &Topic) -> Option<&'a mut Interest> {
+fn interest_in<'a>(all: &'a mut BTreeMap<Arc<str>, Interest>, topic: &Topic) -> Option<&'a mut Interest> {
     all.get_mut(&topic.name).filter(|it| it.id == Some(topic.id.0))
 }
 

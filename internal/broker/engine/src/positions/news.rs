@@ -1,8 +1,7 @@
 //! Takes a broker's observations of a group's consumers to the group's coordinator.
 
-use std::{mem, sync::Arc};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -24,7 +23,7 @@ pub(crate) enum News {
 }
 
 /// The news by group, in their order.
-type Batch = SortedMap<Arc<str>, Vec<News>>;
+type Batch = BTreeMap<Arc<str>, Vec<News>>;
 
 #[derive(Default)]
 pub(crate) struct Outbox {

@@ -5,7 +5,7 @@
 //! A longer new topic has that position too. So the broker refuses it once, on the connection that was reading the deleted topic.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     ops::RangeInclusive,
     sync::{
         Arc,
@@ -15,7 +15,6 @@ use std::{
 };
 
 use ottla_health::consumers::DAY_MS;
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::Log;
 use parking_lot::Mutex;
@@ -55,7 +54,7 @@ pub(crate) struct Resets {
 #[derive(Default)]
 struct OpenResets {
     /// The key ends with the connection.
-    all: SortedMap<(LogId, Fetcher, u64), Reset>,
+    all: BTreeMap<(LogId, Fetcher, u64), Reset>,
     purged_at: Duration,
 }
 

@@ -1,8 +1,6 @@
 //! Rule 4: bounds the number of stopped groups that keep their offsets for longer than `offsets.retention.minutes`.
 
-use std::sync::Arc;
-
-use ottla_lean::SortedSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The most such groups of one broker.
 const GROUPS_MAX: usize = 1000;
@@ -11,7 +9,7 @@ const UNKNOWN_LIFETIME_MS: i64 = ottla_health::consumers::DAY_MS;
 
 /// The groups that have run for the longest time.
 #[derive(Default)]
-pub(crate) struct StoppedGroups(SortedSet<(i64, Arc<str>)>);
+pub(crate) struct StoppedGroups(BTreeSet<(i64, Arc<str>)>);
 
 impl StoppedGroups {
     /// Adds a group that has run for this long. Returns the group that must go, if there are too many.

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::boxed;
 use ottla_security::{CLUSTER, Operation, ResourceKind};
 use ottla_storage::QueueChange;
 use serde::Serialize;
@@ -30,7 +29,6 @@ pub struct Part {
 }
 
 /// Tells what a deletion would do with each topic, or why it would fail. Only the queue's coordinator can answer.
-#[boxed(?Send)]
 pub async fn deletion_plan(
     broker: &Broker,
     groups: &Groups,
@@ -75,7 +73,6 @@ pub async fn deletion_plan(
 }
 
 /// Follows the [plan](deletion_plan), but deletes only the topics in `agreed`. `audit` gets each change and its object.
-#[boxed(?Send)]
 pub async fn delete(
     broker: &Broker,
     groups: &Groups,
@@ -131,7 +128,6 @@ pub async fn delete(
 }
 
 /// Deletes only a group, of any kind, and the letters that wait for its default dead-letter topic.
-#[boxed]
 pub async fn delete_group(
     broker: &Broker,
     groups: &Groups,

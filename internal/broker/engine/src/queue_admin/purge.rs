@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::join_all;
-use ottla_lean::{SortedMap, boxed};
 use ottla_security::{Operation, ResourceKind};
 use ottla_storage::gaps::records_in;
 use serde::{Deserialize, Serialize};
@@ -65,7 +64,6 @@ pub async fn plan_purge(
 }
 
 /// Finishes the jobs that no worker holds, in the partitions that this broker leads. `bounds` limits that to the jobs of a plan.
-#[boxed(?Send)]
 pub async fn purge(
     broker: &Broker,
     requester: Requester,
@@ -104,7 +102,6 @@ async fn permitted_sources(
     Ok((progress, topics))
 }
 
-#[boxed(?Send)]
 async fn skip_jobs(
     broker: &Broker,
     queue: &str,
@@ -117,7 +114,7 @@ async fn skip_jobs(
     let waiting = progress.iter().filter_map(|it| {
         Some(((it.topic.id, it.partition), u64::try_from(it.lag? - it.in_flight?).unwrap_or(0)))
     });
-    let (waiting, group) = (SortedMap::from_iter(waiting), &Arc::from(queue));
+    let (waiting, group) = (BTreeMap::from_iter(waiting), &Arc::from(queue));
     let purge_one = async |topic: &Topic, partition: i32, end: i64| -> Result<u64, QueueError> {
         let offsets = broker.queues().open(group, topic, partition, &Arc::default())?.purge(end).await?;
         // The offsets of markers and aborted records are no jobs.

@@ -3,9 +3,8 @@
 //! A consumer often commits the offset of a transaction's marker. That marker must stay: the consumer's next start would otherwise
 //! find its offset out of range, and could skip newer records.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
     Log, ReadError, ShareRow, StateStoreError, TimeQuery,
@@ -29,7 +28,7 @@ pub(super) async fn visit_positions(
     topics: &Topics,
     visit: &mut Visitor<'_>,
 ) -> Result<(), StateStoreError> {
-    let (store, mut by_group) = (env.storage.groups(), SortedMap::<&str, Vec<&Topic>>::new());
+    let (store, mut by_group) = (env.storage.groups(), BTreeMap::<&str, Vec<&Topic>>::new());
     for topic in topics.all() {
         for group in awaited_groups(&topic.given) {
             by_group.entry(group).or_default().push(topic);
@@ -62,7 +61,6 @@ pub(super) fn row_of<'a>(rows: &'a [ShareRow], topic: &Topic, partition: i32) ->
 
 impl Queues {
     /// Measures `retention-waits` for the partitions that this broker leads.
-    #[boxed]
     pub(crate) async fn measure_awaited(&self, patience: Duration) {
         let conditions = &self.context.env.conditions;
         match timeout(patience, self.find_missing_groups()).await {
@@ -75,7 +73,7 @@ impl Queues {
     /// One case for each topic that keeps expired records for a group without a position.
     async fn find_missing_groups(&self) -> Result<Vec<Case>, QueueError> {
         let (env, topics) = (&self.context.env, self.context.catalog.topics());
-        let mut missing = SortedMap::<_, SortedMap<usize, Arc<str>>>::new();
+        let mut missing = BTreeMap::<_, BTreeMap<usize, Arc<str>>>::new();
         visit_positions(env, &topics, &mut |group, topic, positions| {
             let group = Arc::<str>::from(group);
             for (at, log) in topic.partitions.iter().enumerate() {

@@ -8,7 +8,6 @@ use std::{ops::Range, time::Duration};
 use bytes::Bytes;
 use ottla_budget::{DECODER_BYTES, INLINE_BYTES, RecordWorkers, Worker};
 use ottla_coordinator::share::Acquired;
-use ottla_lean::boxed;
 use ottla_records::{BatchHeader, Compression, ConvertError, RecordBatch};
 use ottla_storage::{Read, ReadPiece};
 use tokio::time::timeout;
@@ -46,7 +45,6 @@ impl Cut {
     }
 
     /// The cut batches. The caller must count their memory.
-    #[boxed]
     pub async fn apply(self, mut read: Read, workers: &RecordWorkers) -> Option<Bytes> {
         let bytes: usize = self.batches.iter().map(|(_, header)| header.length).sum();
         let is_plain = self.batches.iter().all(|(_, header)| header.compression() == Ok(Compression::None));

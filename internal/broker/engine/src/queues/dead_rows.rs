@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::boxed;
 use ottla_storage::{ShareRow, StateStoreError};
 
 use super::{context::QueueError, share_groups::ShareGroups, table::Queues};
@@ -10,7 +9,6 @@ use crate::share_rows;
 
 impl Queues {
     /// Covers the partitions that this broker leads. Returns `false` if it may have missed a row.
-    #[boxed]
     pub(crate) async fn open_with_dead_records(&self) -> bool {
         self.try_all_rows().await.unwrap_or(false)
     }

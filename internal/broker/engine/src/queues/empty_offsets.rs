@@ -4,13 +4,13 @@
 //! read counts as a job. So the lag is never too low.
 
 use std::{
+    collections::BTreeMap,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     ops::Range,
     sync::Arc,
     time::Duration,
 };
 
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Log, ReadRequest, gaps::records_in};
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(super) struct EmptyOffsets {
     /// By the log, the hash of the group, and whether the group skips aborted records. Equal hashes only cause more reads.
-    counts: Mutex<SortedMap<(LogId, u64, bool), Count>>,
+    counts: Mutex<BTreeMap<(LogId, u64, bool), Count>>,
     budget: Mutex<ReadBudget>,
 }
 
@@ -55,7 +55,6 @@ struct ReadBudget {
 
 impl EmptyOffsets {
     /// The least number of empty offsets among those that a group has not fetched.
-    #[boxed]
     pub(super) async fn count(
         &self,
         group: &str,

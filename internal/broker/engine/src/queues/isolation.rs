@@ -8,6 +8,7 @@
 //! that may have crashed a worker. Each leader locks its job before it looks for rivals, so two rivals never both go out.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -15,7 +16,6 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_coordinator::share::{Holder, State};
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{PartitionIndex, TopicId};
 use ottla_storage::{OffsetKey, PeerService, ShareKey};
 use parking_lot::Mutex;
@@ -40,7 +40,7 @@ type Names = (Arc<str>, Arc<str>);
 
 /// The members with a session on this broker.
 #[derive(Default)]
-pub(super) struct Members(Arc<Mutex<SortedMap<Names, Weak<Mutex<MemberState>>>>>);
+pub(super) struct Members(Arc<Mutex<BTreeMap<Names, Weak<Mutex<MemberState>>>>>);
 
 /// One session's part in that rule.
 pub struct Isolation {
@@ -111,7 +111,6 @@ impl Isolation {
         Some(Admission(&self.state))
     }
 
-    #[boxed]
     async fn others_object(&self, isolates: bool) -> bool {
         let (group, member) = (self.names.0.to_string(), self.names.1.to_string());
         let question = Question { group, member, node: self.env.settings().node_id, isolates };
@@ -163,7 +162,6 @@ impl Queues {
     }
 
     /// Whether a job that this holder has locked has a rival on any broker. One of the two must be on its last delivery.
-    #[boxed]
     pub(crate) async fn has_rival(&self, group: &Arc<str>, holder: Holder, is_last: bool) -> bool {
         self.holds_rival(group, Some(holder), is_last)
             || any_objects(&self.context.env, RIVALS_CALL, serde_json::to_vec(&(&**group, is_last))).await

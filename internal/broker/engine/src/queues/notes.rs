@@ -2,11 +2,10 @@
 //!
 //! Notes are only in memory. A crash between the answer and the commit of the letter leaves that letter without its note.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use ottla_budget::Reservation;
 use ottla_coordinator::share::{Acknowledgement, Holder, Outcome, State, Window};
-use ottla_lean::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::queue::Queue;
@@ -41,7 +40,7 @@ struct MemberNote {
 
 /// The notes of one queue, by offset.
 #[derive(Default)]
-pub(super) struct Notes(SortedMap<i64, (FailureNote, Reservation)>);
+pub(super) struct Notes(BTreeMap<i64, (FailureNote, Reservation)>);
 
 /// Reads the notes that a member has sent with these ascending acknowledgements. The release of a job that has not started
 /// undoes its delivery, and is removed from the acknowledgements.

@@ -5,7 +5,6 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_coordinator::share::Acknowledgement;
-use ottla_lean::boxed;
 use ottla_records::TimestampMs;
 use ottla_storage::{Destination, PendingRecord, QueueChange, Route, StateStoreError, conditions::Case};
 use tokio::time::sleep;
@@ -71,7 +70,6 @@ impl Queues {
 
     /// A row names its route in the commit that creates the route, and never returns to an id. So a route is unused if no row names
     /// it afterwards.
-    #[boxed]
     pub async fn cancel_unused_pages(&self) -> Result<(), StateStoreError> {
         let store = self.context.env.storage.groups();
         let mut routes = store.routes().await?;
@@ -100,7 +98,6 @@ impl Queues {
 
 impl Queue {
     /// Reads the pages that have records of these acknowledgements, since a late answer may count for them.
-    #[boxed]
     pub(super) async fn page_in_for(&self, acknowledgements: &[Acknowledgement]) -> Result<(), QueueError> {
         for _ in 0..LATE_PAGES_MAX {
             let wanted = self.with(|it| {
@@ -115,7 +112,6 @@ impl Queue {
     }
 
     /// Writes all surplus runs, and reads one page. Returns whether it has read one.
-    #[boxed]
     pub(super) async fn move_pages(&self, takes_pages: bool) -> Result<bool, QueueError> {
         let env = &self.context.env;
         let (written, wanted) = self.with(|it| {
@@ -145,7 +141,6 @@ impl Queue {
     }
 
     /// Does nothing if the window no longer has the page.
-    #[boxed]
     async fn page_in(&self, start: i64, number: u32) -> Result<(), QueueError> {
         let (env, due) = (&self.context.env, TimestampMs(number.into()));
         let (written, claim, id) = self.with(|it| (it.written.clone(), it.claim(), it.origin.pages_id))?;

@@ -1,13 +1,16 @@
 //! How far a share group has come. Any broker can tell, because the leaders note the ends of their logs in the rows. But only a
 //! leader knows the locks, and the offsets that have no job.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_coordinator::share::Counts;
 use ottla_health::lag::records_behind;
-use ottla_lean::{SortedMap, SortedSet, boxed};
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{
     OffsetKey, PeerService, QueueChange, Shard, ShareRow, StateStoreError,
@@ -77,7 +80,6 @@ impl Progress {
 
 impl Queues {
     /// The partitions that a share group has begun, sorted by the ids of their topics.
-    #[boxed]
     pub async fn progress(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
         // The empty name belongs to schedules.
         let rows = if group.is_empty() {
@@ -96,16 +98,14 @@ impl Queues {
     }
 
     /// Like [`progress`](Self::progress), with the figures of the other leaders that answer in time.
-    #[boxed]
     pub async fn progress_from_leaders(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
         let (mut all, ownership) = (self.progress(group).await?, &self.context.env.ownership);
         let (view, body) = (ownership.view(), Bytes::from([PROGRESS_CALL, group.as_bytes()].concat()));
         let foreign = all.iter().filter(|it| it.in_flight.is_none());
-        let leaders =
-            SortedSet::from_iter(foreign.filter_map(|it| view.leader(Shard::of_log(it.log())).node));
+        let leaders = BTreeSet::from_iter(foreign.filter_map(|it| view.leader(Shard::of_log(it.log())).node));
         let ask = |node| ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_PATIENCE);
         let answers = join_all(Vec::from_iter(leaders.into_iter().map(ask))).await;
-        let mut told = SortedMap::new();
+        let mut told = BTreeMap::new();
         for answer in answers.into_iter().flatten() {
             // A broker of release 0.3 answers with an error.
             let partitions: Vec<LeaderProgress> = serde_json::from_slice(&answer).unwrap_or_default();
@@ -177,7 +177,7 @@ impl Queues {
 
     /// Deletes the rows of deleted topics. In a cluster, it also notes how the logs grow. Never returns.
     pub(crate) async fn follow_shared_topics(&self, controller: &Arc<Controller>) {
-        let (mut changes, mut noted) = (self.context.catalog.topic_changes(), SortedMap::new());
+        let (mut changes, mut noted) = (self.context.catalog.topic_changes(), BTreeMap::new());
         let is_alone = self.context.env.ownership.owns_all_shards();
         loop {
             let topics = self.shared_topics(controller).await.unwrap_or_default();
@@ -209,7 +209,7 @@ impl Queues {
         Ok(found)
     }
 
-    async fn note_logs(&self, ids: &[TopicId], noted: &mut SortedMap<OffsetKey, (Offset, Offset)>) {
+    async fn note_logs(&self, ids: &[TopicId], noted: &mut BTreeMap<OffsetKey, (Offset, Offset)>) {
         let (topics, mut changes) = (self.context.catalog.topics(), Vec::new());
         for topic in ids.iter().filter_map(|id| topics.with_id(*id)) {
             for (index, log) in

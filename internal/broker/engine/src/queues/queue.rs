@@ -4,6 +4,7 @@
 //! so do all later ones, and the window is dropped and read again.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     future::ready,
     ops::{Range, RangeInclusive},
@@ -14,7 +15,6 @@ use std::{
 use futures_util::{FutureExt, future::Shared};
 use ottla_budget::Reservation;
 use ottla_coordinator::share::{Acknowledgement, Cause, Holder, State, Window};
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     BoxFuture, Log, PENDING_RECORDS_MAX, QueueChange, ReadError, ShareKey, ShareRow, StateStoreError,
@@ -79,8 +79,8 @@ pub(super) struct Loaded {
 /// The first records of a queue that await their dead letters.
 pub(crate) struct DeadRecords {
     /// Each with its cause and its number of deliveries.
-    pub(crate) offsets: SortedMap<i64, (Cause, u16)>,
-    pub(crate) notes: SortedMap<i64, FailureNote>,
+    pub(crate) offsets: BTreeMap<i64, (Cause, u16)>,
+    pub(crate) notes: BTreeMap<i64, FailureNote>,
     pub(crate) settings: QueueSettings,
     /// How many of them get no letter although the group has a topic for letters.
     pub(crate) dropped: usize,
@@ -108,7 +108,6 @@ impl Queue {
     }
 
     /// Reads the row, or notices that it was reset or deleted. A session calls this before its first fetch.
-    #[boxed]
     pub async fn refresh(&self) -> Result<(), QueueError> {
         let _turn = self.turn.lock().await;
         if self.state.lock().is_some() {
@@ -232,7 +231,7 @@ impl Queue {
 
     pub(crate) fn dead_records(&self) -> Option<DeadRecords> {
         let found = self.with(|it| {
-            let (mut offsets, mut notes) = (SortedMap::new(), SortedMap::new());
+            let (mut offsets, mut notes) = (BTreeMap::new(), BTreeMap::new());
             for (range, run) in it.window.runs() {
                 let State::Dead(cause) = run.state else { continue };
                 let was_silent = run.is_unanswered && it.settings.is_work_queue;
@@ -434,7 +433,6 @@ impl Queue {
     }
 
     /// Claims the row, unless the window is current. The caller must hold the turn.
-    #[boxed]
     pub(super) async fn load(&self) -> Result<(), QueueError> {
         match self.with(|_| ()) {
             Err(QueueError::Outdated) if self.log.is_deleted() => return Err(ReadError::Deleted.into()),

@@ -4,12 +4,12 @@
 //! its settings. Only a complete review of the rows releases records.
 
 use std::{
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{Offset, TopicId};
 use ottla_storage::{
     Log, ShareRow, StateStoreError,
@@ -31,7 +31,7 @@ use crate::{Topic, share_rows};
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// The first offset that each partition of a topic must keep.
-type Holds = SortedMap<TopicId, Vec<Offset>>;
+type Holds = BTreeMap<TopicId, Vec<Offset>>;
 
 impl Queues {
     /// Reviews the rows as often as retention runs. Never returns.
@@ -49,7 +49,6 @@ impl Queues {
     }
 
     /// Counts and reports the jobs that were deleted since the last review. It reads the rows only if the start of a log has moved.
-    #[boxed]
     pub(crate) async fn count_deleted(&self) -> Result<(), StateStoreError> {
         self.review(None).await
     }
@@ -82,7 +81,6 @@ impl Queues {
     }
 
     /// Lowers the holds of the topics that wait for queues to the starts of the share groups, and counts deleted jobs.
-    #[boxed]
     async fn review(&self, mut holds: Option<&mut Holds>) -> Result<(), StateStoreError> {
         let (store, log_starts) = (self.context.env.storage.groups(), self.log_starts().await?);
         if holds.is_none() && log_starts == self.reviewed_log_starts.load(Ordering::Relaxed) {

@@ -1,6 +1,7 @@
 //! The open queues of a broker, and the timer that ends their locks.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -10,7 +11,6 @@ use std::{
 
 use ottla_budget::{Budget, Reservation};
 use ottla_coordinator::share::Holder;
-use ottla_lean::{SortedMap, boxed};
 use ottla_storage::{ReadError, ShareKey};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
@@ -32,13 +32,13 @@ const SWEEP_TICKS: u32 = 1200;
 pub struct Queues {
     pub(super) context: Arc<QueueContext>,
     /// The queues that sessions use, or that have work left.
-    pub(super) table: Mutex<SortedMap<ShareKey, Arc<Queue>>>,
+    pub(super) table: Mutex<BTreeMap<ShareKey, Arc<Queue>>>,
     pub(super) empty_offsets: EmptyOffsets,
     pub(super) members: Members,
     /// A hash of the log starts before which all deleted jobs are counted.
     pub(super) reviewed_log_starts: AtomicU64,
     /// Until when each group counts as having HTTP workers, on the monotonic clock.
-    http_workers: Mutex<SortedMap<Arc<str>, Duration>>,
+    http_workers: Mutex<BTreeMap<Arc<str>, Duration>>,
     last_holder: AtomicU64,
     opened: Notify,
 }
@@ -125,7 +125,6 @@ impl Queues {
 
     /// Stores the start of a group whose member cannot be served now. Otherwise a group that starts at the end would skip all
     /// records until then. After a failure, the member's next request tries again.
-    #[boxed]
     pub async fn keep_start(&self, group: &Arc<str>, topic: &Topic, partition: i32) {
         let key = ShareKey { group: group.clone(), partition: topic.offset_key(partition) };
         let store = self.context.env.storage.groups();
@@ -142,17 +141,17 @@ impl Queues {
     }
 
     /// The share groups whose records in back-off keep new ones from the members, with the number of such partitions on this broker.
-    pub(crate) fn stalled_groups(&self) -> SortedMap<Arc<str>, usize> {
+    pub(crate) fn stalled_groups(&self) -> BTreeMap<Arc<str>, usize> {
         self.count_partitions(Queue::is_stalled)
     }
 
     /// The same for the groups whose recent jobs have all failed.
-    pub(crate) fn failing_groups(&self) -> SortedMap<Arc<str>, usize> {
+    pub(crate) fn failing_groups(&self) -> BTreeMap<Arc<str>, usize> {
         self.count_partitions(|queue| queue.with(|it| it.window.is_failing()).unwrap_or(false))
     }
 
-    fn count_partitions(&self, counts: fn(&Queue) -> bool) -> SortedMap<Arc<str>, usize> {
-        let mut groups = SortedMap::new();
+    fn count_partitions(&self, counts: fn(&Queue) -> bool) -> BTreeMap<Arc<str>, usize> {
+        let mut groups = BTreeMap::new();
         for queue in self.all().iter().filter(|it| counts(it)) {
             *groups.entry(queue.key.group.clone()).or_default() += 1;
         }

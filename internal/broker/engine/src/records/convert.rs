@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ottla_budget::{DECODER_BYTES, HEADROOM_BYTES, INLINE_BYTES, JobMemory, RecordWorkers, Worker};
-use ottla_lean::boxed;
 use ottla_records::{
     BatchError, BatchHeader, Checked, Compression, ConvertError, Level, ProduceLimits, Record, TimestampType,
     batch::HEADER_SIZE,
@@ -48,7 +47,6 @@ pub(super) fn must_check_compressed(settings: &EffectiveTopicSettings, header: &
 
 impl Conversion {
     /// Returns the batch to store, and the memory that it holds.
-    #[boxed]
     pub(super) async fn run(
         mut self: Box<Self>,
         workers: &RecordWorkers,

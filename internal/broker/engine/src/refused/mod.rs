@@ -6,9 +6,8 @@ mod causes;
 mod episode;
 mod reason;
 
-use std::{fmt::Display, sync::Arc};
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_storage::conditions::{Case, Named};
 use parking_lot::Mutex;
 
@@ -42,9 +41,9 @@ pub struct RefusedRecords {
 
 #[derive(Default)]
 struct Tally {
-    counts: SortedMap<(Arc<str>, RefusedFor), u64>,
+    counts: BTreeMap<(Arc<str>, RefusedFor), u64>,
     other_counts: [u64; RefusedFor::ALL.len()],
-    episodes: SortedMap<(Arc<str>, RefusedFor), Episode>,
+    episodes: BTreeMap<(Arc<str>, RefusedFor), Episode>,
 }
 
 impl<'a> Refused<'a> {

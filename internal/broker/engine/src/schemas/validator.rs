@@ -1,9 +1,8 @@
 //! Decides whether a record has the schemas that its topic demands, and a plausible due time if the topic has a schedule.
 
-use std::{fmt::Display, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, sync::Arc, time::Duration};
 
 use ottla_budget::{JobError, RecordWorkers};
-use ottla_lean::{SortedSet, boxed, task::spawn};
 use ottla_records::{Record, RecordBatch};
 use ottla_registry::{Definition, Digest, Format, Framed, Part, Registry, SchemaName};
 use thiserror::Error;
@@ -80,7 +79,7 @@ struct Rule {
     /// Accepted schemas with their ids.
     known: Vec<(SchemaName, i32)>,
     /// The ids that are in the subject with the name of their record.
-    named: SortedSet<i32>,
+    named: BTreeSet<i32>,
     /// The schemas of the last payloads. Large ones could push each other out of the registry's cache.
     parsed: Vec<(i32, Arc<Definition>)>,
 }
@@ -122,7 +121,6 @@ impl Validator {
     }
 
     /// Checks the records of an uncompressed batch completely, on a worker.
-    #[boxed]
     pub async fn check_batch(
         mut self,
         batch: RecordBatch,
@@ -224,7 +222,7 @@ impl Rule {
                 reads_payloads,
                 checks_formats: validation?.checks_formats,
                 known: Vec::new(),
-                named: SortedSet::new(),
+                named: BTreeSet::new(),
                 parsed: Vec::new(),
             })
         })
@@ -367,7 +365,7 @@ impl Rule {
 
 /// Blocks a worker. The future runs as a task, so that the wait ends if the runtime stops.
 fn wait<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Result<T, ValidationError> {
-    let outcome = Handle::current().block_on(spawn(async move { timeout(WAIT_MAX, future).await }));
+    let outcome = Handle::current().block_on(tokio::spawn(async move { timeout(WAIT_MAX, future).await }));
     outcome.map_err(unavailable)?.map_err(|_| unavailable("it has waited too long for the registry"))
 }
 

@@ -3,9 +3,11 @@
 //! Versions up to 0.3.0 stored an Allow for a network, and ignored it. An upgrade must not grant it. So it counts only together
 //! with a second row, its confirmation, which has a suffix after the host. Those versions can still remove the first row.
 
-use std::{fmt, iter};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, iter,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_security::{Acl, Acls, Network, Operation, Pattern, Permission, ResourceKind};
 use ottla_storage::{AclRow, StateStoreError};
 
@@ -19,7 +21,7 @@ pub fn load(rows: &[AclRow]) -> Result<Acls, StateStoreError> {
 }
 
 /// Applies changed rows, each with whether it exists now. A change has a permission together with its confirmation.
-pub(super) fn adopt(acls: &mut Acls, changed: SortedMap<AclRow, bool>) -> Result<(), StateStoreError> {
+pub(super) fn adopt(acls: &mut Acls, changed: BTreeMap<AclRow, bool>) -> Result<(), StateStoreError> {
     let mut present = Vec::new();
     for (row, exists) in changed {
         // A permission that is back may have lost its confirmation.
@@ -34,7 +36,7 @@ pub(super) fn adopt(acls: &mut Acls, changed: SortedMap<AclRow, bool>) -> Result
 }
 
 fn insert(acls: &mut Acls, rows: &[AclRow]) -> Result<(), StateStoreError> {
-    let confirmations = SortedSet::from_iter(rows.iter().filter(|row| is_confirmation(&row.host)));
+    let confirmations = BTreeSet::from_iter(rows.iter().filter(|row| is_confirmation(&row.host)));
     for row in permissions(rows) {
         let acl = from_row(row).ok_or_else(|| invalid_row("acls", row))?;
         if confirmation(&acl).is_some_and(|it| !confirmations.contains(&it)) {

@@ -1,9 +1,11 @@
 //! Checks and changes permissions (ACLs).
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+};
 
 use crate::settings::ENTRY_BYTES;
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_security::{Acl, AclFilter, Client, Flaw, Operation, Permission, Reason, ResourceKind};
 use ottla_storage::SecurityChange;
 use tokio::task::yield_now;
@@ -142,7 +144,7 @@ impl Security {
     }
 
     pub(crate) async fn add_acls(&self, mut new: Vec<Acl>) -> Result<(), SecurityError> {
-        new.lean_sort();
+        new.sort();
         new.dedup();
         // An older broker lists confirmations like permissions, so a mirror may send them.
         new.retain(|acl| !acl_rows::is_confirmation(&acl.host));
@@ -184,7 +186,7 @@ impl Security {
             removed.push(selected);
             yield_now().await;
         }
-        let gone: SortedSet<&Acl> = removed.iter().flatten().collect();
+        let gone: BTreeSet<&Acl> = removed.iter().flatten().collect();
         if !gone.is_empty() {
             let changes =
                 gone.iter().copied().flat_map(acl_rows::of).map(SecurityChange::RemoveAcl).collect();

@@ -11,14 +11,13 @@ mod reports;
 mod users;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU8, AtomicUsize},
     },
 };
 
-use ottla_lean::SortedMap;
 use ottla_security::{Acls, Credential, Decoys, Mechanism, Policy, QuotaUsage, Quotas};
 use ottla_storage::{AccessMark, SecurityChange, SecurityRows, StateStoreError, UserRow};
 use parking_lot::{Mutex, RwLock};
@@ -57,7 +56,7 @@ pub enum SecurityError {
 }
 
 /// The passwords of each user, in the order in which they were set.
-type Users = SortedMap<String, Vec<Credential>>;
+type Users = BTreeMap<String, Vec<Credential>>;
 
 /// The users, permissions and quotas.
 pub struct Security {
@@ -142,7 +141,7 @@ impl Security {
 
     /// Applies stored changes, some of which it may have already. Returns the users who are gone.
     pub(crate) fn adopt(&self, changes: Vec<SecurityChange>) -> Result<Vec<String>, StateStoreError> {
-        let (mut users, mut acls, mut quotas) = (Vec::new(), SortedMap::new(), Vec::new());
+        let (mut users, mut acls, mut quotas) = (Vec::new(), BTreeMap::new(), Vec::new());
         for change in changes {
             match change {
                 SecurityChange::SetUser(row) => {

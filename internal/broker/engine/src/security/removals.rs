@@ -3,7 +3,8 @@
 //! A removal cannot be completed while the broker or its MQTT server is stopped. Notes then list the users, and the next start
 //! does the rest.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_security::{
     ANONYMOUS, Acl, AclFilter, Mechanism, NameFilter, Operation, Permission, is_certificate_subject,
 };
@@ -175,7 +176,7 @@ async fn set_listed(env: &Env, note: &str, user: &str, is_listed: bool) -> Resul
 
 fn with_name(note: Option<&str>, user: &str, is_listed: bool) -> String {
     let others = names(note).into_iter().filter(|it| it != user);
-    let all = SortedSet::from_iter(others.chain(is_listed.then(|| user.to_owned())));
+    let all = BTreeSet::from_iter(others.chain(is_listed.then(|| user.to_owned())));
     serde_json::Value::from_iter(all).to_string()
 }
 

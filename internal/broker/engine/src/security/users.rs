@@ -1,8 +1,10 @@
 //! Looks up and changes the passwords of users.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+};
 
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_security::{Credential, Decoys, ITERATIONS_DEFAULT, Mechanism, text_salt};
 use ottla_storage::{Random, SecurityChange, StateStoreError, UserRow};
 
@@ -31,7 +33,7 @@ impl Security {
             .iter()
             .flat_map(|(name, all)| all.iter().map(|it| (name.clone(), it.mechanism, it.iterations)));
         let mut listed: Vec<_> = each.collect();
-        listed.lean_sort();
+        listed.sort();
         listed
     }
 
@@ -124,7 +126,7 @@ impl Security {
 
     /// Like [`disconnect_users`](Self::disconnect_users), but `spared` stays open.
     pub(crate) fn revoke(&self, users: &[String], spared: Option<&Arc<Connection>>) -> usize {
-        let users = SortedSet::from_iter(users.iter().filter_map(|user| ClientNames::cut(user)));
+        let users = BTreeSet::from_iter(users.iter().filter_map(|user| ClientNames::cut(user)));
         let lists = [&self.env.metrics.connections, &self.env.metrics.http_requests];
         if users.is_empty() { 0 } else { lists.into_iter().map(|list| list.revoke(&users, spared)).sum() }
     }

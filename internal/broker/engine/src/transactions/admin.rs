@@ -5,9 +5,9 @@ use std::{collections::HashSet, ops::ControlFlow, sync::Arc};
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
 use ottla_health::transaction::TRANSACTION_HANGING;
-use ottla_lean::{boxed, task::spawn_blocking};
 use ottla_records::{Marker, Outcome};
 use ottla_storage::{AppendError, Log, conditions::Case};
+use tokio::task::spawn_blocking;
 
 use super::{
     TransactionError, Transactions, now,
@@ -29,7 +29,6 @@ impl Transactions {
     ///
     /// # Errors
     /// If the id is empty, or the store fails.
-    #[boxed]
     pub async fn describe_transaction(&self, id: &str) -> Result<Option<Transaction>, TransactionError> {
         if id.is_empty() {
             return Err(TransactionError::EmptyId);
@@ -104,7 +103,6 @@ impl Transactions {
 
     /// Ends the transaction that the marker's producer has open in this log, if there is one. If it belongs to a
     /// transactional id, it can only be aborted, and that happens in all its partitions. The same holds for a view.
-    #[boxed]
     pub async fn force_end(
         self: &Arc<Self>,
         topic: &Topic,

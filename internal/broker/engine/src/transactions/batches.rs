@@ -9,7 +9,6 @@ use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{Adding, Refusal},
 };
-use ottla_lean::task::spawn;
 use ottla_records::{BatchHeader, ProducerInstance};
 use ottla_storage::{Admission, Log, Refusals, StateStoreError, Ticket};
 
@@ -75,7 +74,7 @@ impl Transactions {
         }
         let own = own().map(|(partition, log, header)| (partition, log.clone(), header)).collect();
         // The abort must not be interrupted.
-        let checked = spawn(lock.check_inherited_batches(own, joins)).await;
+        let checked = tokio::spawn(lock.check_inherited_batches(own, joins)).await;
         Ok(Some(checked.unwrap_or(Err(TransactionError::Stopping))?))
     }
 }
@@ -94,7 +93,7 @@ impl TransactionLock {
     /// Makes the decision wait for an append, even if the producer does not.
     pub(crate) fn track(&self, append: Ticket) -> Ticket {
         let (appending, (answer, ticket)) = (self.slot.appending.subscribe(), Ticket::new());
-        spawn(async move {
+        tokio::spawn(async move {
             let _ = answer.send(append.await);
             drop(appending);
         });

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ottla_coordinator::transaction::{Change, Imported, Refusal, Transaction};
-use ottla_lean::boxed;
 use ottla_records::{ProducerId, TimestampMs};
 use ottla_storage::TransactionRow;
 
@@ -14,7 +13,6 @@ impl Transactions {
     ///
     /// # Errors
     /// [`Refusal::InvalidState`] if a producer of this cluster has used the id.
-    #[boxed]
     pub async fn import_transaction(
         self: &Arc<Self>,
         id: &str,

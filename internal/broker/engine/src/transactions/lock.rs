@@ -1,9 +1,8 @@
 //! The lock of one transactional id, and the steps of a change: store it, apply it, write its markers.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_coordinator::transaction::{Change, Now, Refusal, State, Transaction};
-use ottla_lean::{SortedSet, task::spawn};
 use ottla_records::{BatchHeader, Marker, ProducerInstance};
 use ottla_storage::{
     AppendError, Log, Produced, Refusals, Stamp, StateStoreError, Ticket,
@@ -38,7 +37,7 @@ impl Transactions {
         F: Future<Output = Result<T, TransactionError>> + Send,
     {
         let (coordinator, id) = (self.clone(), id.into());
-        let task = spawn(async move { work(TransactionLock::take(coordinator, id).await?).await });
+        let task = tokio::spawn(async move { work(TransactionLock::take(coordinator, id).await?).await });
         task.await
             .unwrap_or(Err(TransactionError::Stopping))
             .inspect_err(|error| self.report_transaction_error(error))
@@ -88,7 +87,7 @@ impl TransactionLock {
             let env = &lock.coordinator.env;
             let is_older = lock.transaction().is_ok_and(|it| it.record().updated_at < env.started_at);
             lock.slot.awaits_markers = !env.ownership.owns_all_shards();
-            lock.slot.inherited = (is_older && env.ownership.owns_all_shards()).then(SortedSet::new);
+            lock.slot.inherited = (is_older && env.ownership.owns_all_shards()).then(BTreeSet::new);
         }
         lock.write_markers().await;
         if lock.slot.awaits_markers {

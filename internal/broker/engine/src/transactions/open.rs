@@ -7,7 +7,6 @@ use std::{
 };
 
 use ottla_coordinator::{assignor::TopicPartition, transaction::Transaction};
-use ottla_lean::{LeanSort, boxed};
 use ottla_records::ProducerId;
 use ottla_storage::OpenTransaction;
 
@@ -33,7 +32,7 @@ impl Topics {
         let in_view = |it: TopicPartition| Some(partition_of(self.view_of(self.with_id(it.topic)?)?, 0));
         let mut partitions =
             Vec::from_iter(transaction.partitions().chain(transaction.partitions().filter_map(in_view)));
-        partitions.lean_sort();
+        partitions.sort();
         partitions.dedup();
         partitions
     }
@@ -44,7 +43,6 @@ impl Transactions {
     ///
     /// # Errors
     /// If the store fails.
-    #[boxed]
     pub async fn open_transactions(
         &self,
         topics: &[Arc<Topic>],

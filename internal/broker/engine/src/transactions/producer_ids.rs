@@ -1,6 +1,5 @@
 //! Gives out producer ids.
 
-use ottla_lean::boxed;
 use ottla_records::{ProducerId, TimestampMs};
 use ottla_storage::{StateStoreError, clock_numbers::lowest_producer_id};
 
@@ -13,7 +12,6 @@ const CLOCK_BEHIND_MS: i64 = 60_000;
 
 impl Transactions {
     /// A new producer id, unique forever. Even a restored copy does not give it out again.
-    #[boxed]
     pub async fn next_producer_id(&self) -> Result<ProducerId, StateStoreError> {
         let mut ids = self.producer_ids.lock().await;
         if ids.1 == 0 {

@@ -6,7 +6,6 @@ use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{Adding, Change, Phase, Record},
 };
-use ottla_lean::boxed;
 use ottla_records::{Outcome, ProducerInstance};
 use ottla_storage::{GroupStore, OffsetRow, TransactionChange};
 
@@ -27,7 +26,6 @@ pub struct TransactionalOffsets {
 impl Transactions {
     /// Gives a transactional id to a producer. Aborts its open transaction, and fences earlier producers. `sender` is
     /// `None` for a new instance.
-    #[boxed]
     pub async fn init_transactions(
         self: &Arc<Self>,
         id: &str,
@@ -61,7 +59,6 @@ impl Transactions {
     }
 
     /// Adds partitions to the sender's transaction. Returns the lock of its id.
-    #[boxed]
     pub async fn add_to_transaction(
         self: &Arc<Self>,
         id: &str,
@@ -79,7 +76,6 @@ impl Transactions {
     }
 
     /// Stores offsets in the sender's transaction.
-    #[boxed]
     pub async fn commit_in_transaction(
         self: &Arc<Self>,
         groups: Groups,
@@ -114,7 +110,6 @@ impl Transactions {
 
     /// Ends the sender's transaction, and returns the producer of the next one. Consumers see the outcome when this
     /// returns, unless a full disk delays the markers.
-    #[boxed]
     pub async fn end_transaction(
         self: &Arc<Self>,
         id: &str,

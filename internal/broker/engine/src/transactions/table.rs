@@ -1,13 +1,16 @@
 //! The transactional ids in memory, and how a start finds the unfinished transactions.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_budget::{Budget, Reservation};
 use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{State, Transaction},
 };
-use ottla_lean::SortedSet;
 use ottla_records::{ProducerInstance, TimestampMs};
 use ottla_storage::{Refusals, StateStoreError, Tenure};
 use parking_lot::Mutex;
@@ -44,7 +47,7 @@ pub(super) struct Slot {
     pub(super) refusals: Refusals,
     /// On a single broker, set until the id's first transaction after the start ends, or the id gets a new producer. It has the
     /// partitions whose sequences were checked.
-    pub(super) inherited: Option<SortedSet<TopicPartition>>,
+    pub(super) inherited: Option<BTreeSet<TopicPartition>>,
     /// Has a receiver for each batch that is not durable yet.
     pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
@@ -80,7 +83,7 @@ impl Slot {
         let appending = watch::Sender::new(());
         Arc::new(
             Self {
-                inherited: transaction.is_some().then(SortedSet::new),
+                inherited: transaction.is_some().then(BTreeSet::new),
                 transaction,
                 is_unsure: false,
                 awaits_markers: false,

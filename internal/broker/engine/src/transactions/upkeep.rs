@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Transaction};
-use ottla_lean::boxed;
 use tokio::time::sleep;
 
 use super::{TransactionError, Transactions, now, rows::Pages};
@@ -19,7 +18,6 @@ const AT_ONCE: usize = 250;
 impl Transactions {
     /// Ends overdue transactions and deletes expired ids. It must run as long as producers can use transactions, and never
     /// returns.
-    #[boxed]
     pub async fn keep_transactions(self: Arc<Self>) {
         let ending = async {
             loop {

@@ -1,6 +1,6 @@
 //! Turns the verdicts on groups into the cases of conditions. A group has one case of each condition, for its worst topic.
 
-use std::{fmt::Display, sync::Arc};
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 use ottla_budget::RAISE_BUDGET;
 use ottla_health::{
@@ -11,7 +11,6 @@ use ottla_health::{
     },
     shortened,
 };
-use ottla_lean::SortedMap;
 use ottla_records::ProducerId;
 use ottla_storage::conditions::Conditions;
 
@@ -46,7 +45,7 @@ pub(super) enum Excuse {
 
 #[derive(Default)]
 pub(super) struct Cases {
-    by_code: SortedMap<&'static str, Vec<Case>>,
+    by_code: BTreeMap<&'static str, Vec<Case>>,
     /// Whether the memory was too small for the history of some groups.
     pub(super) is_incomplete: bool,
 }

@@ -1,12 +1,11 @@
 //! Applies the rules to a group in each of its topics, and records what it has lost there.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use ottla_health::{
     consumers::{Backlog, Habit, Limits, Look, Risk, Verdict, WARNING_MS, Wait},
     lag::{LAG_MAX, records_behind},
 };
-use ottla_lean::SortedMap;
 use ottla_storage::{
     GroupKind, GroupListing, StateStoreError,
     gaps::{gaps_of, records_in},
@@ -236,7 +235,7 @@ impl Reviewer<'_> {
     }
 
     fn record_losses(&self, group: &GroupListing, topic: &Topic, observed: &[Observed<'_>], pass: &Pass) {
-        let mut by_cause = SortedMap::<LossCause, u64>::new();
+        let mut by_cause = BTreeMap::<LossCause, u64>::new();
         for it in observed.iter().filter(|it| it.lost > 0) {
             let log = it.place.log();
             if let Some(cause) = cause_of_deletion(&**log, pass.deleted[&log.id()].1) {

@@ -28,7 +28,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::boxed;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, OffsetKey};
 use tokio::time::timeout;
@@ -44,7 +43,6 @@ pub use crate::{
 };
 
 /// Reviews the groups as long as the broker serves clients. It never returns.
-#[boxed]
 pub async fn watch_groups(broker: Arc<Broker>, settings: GroupSettings) {
     tokio::select! {
         biased;

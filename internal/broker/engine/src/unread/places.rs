@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{GroupKind, GroupListing, Log, StateStoreError};
 
@@ -219,5 +218,5 @@ fn add_fetches(
             Some(_) => {}
         }
     }
-    places.lean_sort_by_key(|it| it.topic.id);
+    places.sort_by_key(|it| it.topic.id);
 }

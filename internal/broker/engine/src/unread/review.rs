@@ -1,7 +1,7 @@
 //! One pass over all groups, and the history between two passes.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     mem,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -9,7 +9,6 @@ use std::{
 
 use futures_util::future::join_all;
 use ottla_health::consumers::DAY_MS;
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LogId, Offset, TopicId};
 use ottla_storage::{DeletedBy, Log, StateStoreError, deletion_notes};
 
@@ -86,7 +85,7 @@ pub(super) struct Pass {
     pub(super) faults: HashMap<PairKey, Tracked>,
     pub(super) cases: Cases,
     /// The queues from which the broker holds jobs back, because too many have failed.
-    pub(super) stalled: SortedMap<Arc<str>, usize>,
+    pub(super) stalled: BTreeMap<Arc<str>, usize>,
     /// Whether no broker has ever counted a loss, as after an upgrade.
     pub(super) is_first_count: bool,
     pub(super) has_backlog: bool,
@@ -125,7 +124,6 @@ impl<'a> Reviewer<'a> {
     }
 
     /// Returns whether it has succeeded. After a failure, the conditions stay as they are.
-    #[boxed]
     pub(super) async fn review(&mut self) -> bool {
         let (env, began) = (self.broker.env(), self.broker.clock().monotonic());
         let mut pass = Pass { now: self.origin_ms + began.as_millis() as i64, ..Pass::default() };

@@ -5,6 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
     iter, mem,
     rc::Rc,
     sync::Arc,
@@ -13,11 +14,11 @@ use std::{
 
 use ottla_budget::{RAISE_BUDGET, Reservation};
 use ottla_coordinator::share::CHOSEN_TIME_MAX;
-use ottla_lean::{SortedMap, SortedSet, boxed, task::spawn_local};
 use ottla_records::TopicId;
 use ottla_storage::{BoxFuture, Shard, StateStoreError};
 use tokio::{
     sync::{Notify, oneshot},
+    task::spawn_local,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
@@ -51,7 +52,7 @@ pub struct Workers {
     leader: Leader,
     ask_peer: AskPeer,
     group_topics: GroupTopics,
-    lists: RefCell<SortedMap<Source, Rc<WaitList>>>,
+    lists: RefCell<BTreeMap<Source, Rc<WaitList>>>,
     arrivals: Cell<usize>,
     has_timer: Cell<bool>,
     is_stopping: Cell<bool>,
@@ -61,10 +62,10 @@ pub struct Workers {
 #[derive(Default)]
 struct WaitList {
     /// By their arrival, each with the most jobs that it wants. A worker is absent while a take runs for it.
-    workers: RefCell<SortedMap<usize, (u16, oneshot::Sender<Outcome>)>>,
+    workers: RefCell<BTreeMap<usize, (u16, oneshot::Sender<Outcome>)>>,
     has_grown: Notify,
     /// The leaders that have a task, each with the error of its last call.
-    leaders: RefCell<SortedMap<LeaderId, Option<WorkError>>>,
+    leaders: RefCell<BTreeMap<LeaderId, Option<WorkError>>>,
 }
 
 /// Removes a worker from its list when the worker leaves.
@@ -180,7 +181,7 @@ impl Workers {
         });
     }
 
-    fn leaders(&self, source: &Source) -> Result<SortedSet<LeaderId>, WorkError> {
+    fn leaders(&self, source: &Source) -> Result<BTreeSet<LeaderId>, WorkError> {
         if self.is_stopping.get() {
             return Err(stopping());
         }
@@ -284,7 +285,6 @@ impl Workers {
     }
 
     /// Also returns whether the leader may have more jobs.
-    #[boxed(?Send)]
     async fn take(
         self: &Rc<Self>,
         leader: LeaderId,

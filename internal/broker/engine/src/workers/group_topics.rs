@@ -1,8 +1,7 @@
 //! Finds the topics that a share group reads. It keeps the answer, so that a request for a job rarely needs the store.
 
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::TopicId;
 use ottla_storage::StateStoreError;
 use tokio::time::Instant;
@@ -16,10 +15,9 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// Has only groups that exist, each with the start of its last read.
 #[derive(Default)]
-pub(super) struct GroupTopics(RefCell<SortedMap<String, (Instant, Vec<TopicId>)>>);
+pub(super) struct GroupTopics(RefCell<BTreeMap<String, (Instant, Vec<TopicId>)>>);
 
 impl GroupTopics {
-    #[boxed(?Send)]
     pub(super) async fn get(&self, env: &Env, group: &str) -> Result<Vec<TopicId>, StateStoreError> {
         let now = Instant::now();
         if let Some((read_at, topics)) = self.0.borrow_mut().get_mut(group) {

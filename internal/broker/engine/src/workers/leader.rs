@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     rc::Rc,
     sync::Arc,
@@ -11,7 +12,6 @@ use std::{
 use futures_util::future::join_all;
 use ottla_budget::Reservation;
 use ottla_coordinator::share::{Acknowledgement, Holder, Outcome};
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{Offset, Record};
 use ottla_storage::{PEER_BYTES_MAX, ReadError};
 use tokio::{
@@ -52,14 +52,14 @@ pub(super) struct Leader {
     queues: Arc<Queues>,
     watcher: Watcher,
     render: Render,
-    sources: RefCell<SortedMap<Source, Rc<OpenSource>>>,
+    sources: RefCell<BTreeMap<Source, Rc<OpenSource>>>,
 }
 
 struct OpenSource {
     group: Arc<str>,
     /// Signs the locks. It is never stored, so no receipt outlives its leader.
     secret: [u8; 16],
-    partitions: RefCell<SortedMap<i32, Partition>>,
+    partitions: RefCell<BTreeMap<i32, Partition>>,
     /// The next take begins here, so that no partition starves.
     next_partition: Cell<i32>,
     /// How many deliveries no worker has settled.
@@ -92,7 +92,6 @@ impl Leader {
         Self { env, catalog, queues, watcher, render, sources: RefCell::default() }
     }
 
-    #[boxed(?Send)]
     pub(super) async fn answer(
         &self,
         call: LeaderCall,
@@ -157,7 +156,6 @@ impl Leader {
         self.queues.note_http_workers(&open.group, PRESENCE);
     }
 
-    #[boxed(?Send)]
     async fn open_queues(&self, open: &OpenSource, topic: &Topic, waiter: &Arc<Notify>) -> Opened {
         let versions = self.stored_versions(open, topic).await;
         let (mut queues, mut unread, mut failure) = (Vec::new(), Vec::new(), None);
@@ -218,7 +216,7 @@ impl Leader {
         &self,
         open: &OpenSource,
         topic: &Topic,
-    ) -> Option<SortedMap<i32, (i64, Offset)>> {
+    ) -> Option<BTreeMap<i32, (i64, Offset)>> {
         (Instant::now() >= open.next_check.get()).then_some(())?;
         open.next_check.set(Instant::now() + CHECK_INTERVAL);
         let rows = self.env.storage.groups().shares(&open.group, None).await.ok()?;
@@ -345,7 +343,6 @@ impl Leader {
     }
 
     /// Returns when the verdict is durable.
-    #[boxed(?Send)]
     async fn settle(
         &self,
         open: &OpenSource,

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_lean::boxed;
-
 use super::{Action, Caller, Request, in_time, request::invalid_version};
 use crate::{
     Error, Registry,
@@ -11,7 +9,6 @@ use crate::{
 };
 
 /// A version of a subject, or its latest one. The name may be an alias. Soft-deleted versions do not count.
-#[boxed]
 pub async fn find_version(
     registry: &Arc<Registry>,
     caller: &dyn Caller,

@@ -1,8 +1,7 @@
 //! The routes that name a schema by its id or its GUID, and the JSON of a schema.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_lean::SortedSet;
 use ottla_schema::Format;
 use ottla_storage::SchemaKey;
 use serde::Serialize;
@@ -146,7 +145,7 @@ impl Request<'_> {
     /// The caller must be allowed to read each direct and indirect reference. The parser has limited their number.
     async fn resolved(&self, id: i32) -> Result<Option<String>, Error> {
         let definition = self.registry.definition(id).await?;
-        let (mut pending, mut seen) = (vec![id], SortedSet::new());
+        let (mut pending, mut seen) = (vec![id], BTreeSet::new());
         while let Some(id) = pending.pop() {
             for reference in &self.registry.schema(id).await?.references {
                 let id = self.registry.referenced_id(reference)?;

@@ -9,13 +9,11 @@
 
 use std::{
     cell::OnceCell,
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     fmt,
     hash::{BuildHasherDefault, Hasher},
     net::IpAddr,
 };
-
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use crate::{
     Flaw, Network,
@@ -304,7 +302,7 @@ impl Rule {
 }
 
 /// Rules by the name of the resource.
-type Rules = HashMap<String, SortedSet<Rule>, BuildHasherDefault<NameHasher>>;
+type Rules = HashMap<String, BTreeSet<Rule>, BuildHasherDefault<NameHasher>>;
 
 /// FNV-1a, which takes half the time of the standard hasher for short names. That one resists names that were chosen to
 /// collide, but only administrators choose the names in permissions.
@@ -334,7 +332,7 @@ struct OfKind {
     literal: Rules,
     prefixed: Rules,
     /// The lengths of the prefixes, with the number of prefixes that have each.
-    lengths: SortedMap<usize, usize>,
+    lengths: BTreeMap<usize, usize>,
 }
 
 impl OfKind {
@@ -346,7 +344,7 @@ impl OfKind {
     }
 
     /// The sets of rules that match a name, each with its own name or prefix.
-    fn of_name<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a SortedSet<Rule>)> {
+    fn of_name<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a BTreeSet<Rule>)> {
         let literal = [ANY, name].into_iter().filter_map(|name| self.literal.get_key_value(name));
         let prefixes = self.lengths.range(..=name.len()).filter_map(|(len, _)| name.get(..*len));
         literal.chain(prefixes.filter_map(|prefix| self.prefixed.get_key_value(prefix)))
@@ -363,7 +361,7 @@ pub struct Acls {
     /// The permissions for each kind, in the order of [`ResourceKind::ALL`].
     kinds: [OfKind; ResourceKind::ALL.len()],
     /// Those that match no request.
-    flaws: SortedMap<Acl, Flaw>,
+    flaws: BTreeMap<Acl, Flaw>,
     count: usize,
     text_bytes: usize,
 }
@@ -383,7 +381,7 @@ impl Acls {
     }
 
     /// The permissions that match no request, with the reasons.
-    pub fn flaws(&self) -> &SortedMap<Acl, Flaw> {
+    pub fn flaws(&self) -> &BTreeMap<Acl, Flaw> {
         &self.flaws
     }
 
@@ -472,7 +470,7 @@ impl Acls {
             }
             for pattern in Pattern::ALL {
                 let all = of_kind.rules(pattern);
-                let mut add = |(name, rules): (&String, &SortedSet<Rule>)| {
+                let mut add = |(name, rules): (&String, &BTreeSet<Rule>)| {
                     let acl = |rule: &Rule| Acl {
                         kind,
                         pattern,
@@ -492,7 +490,7 @@ impl Acls {
                 }
             }
         }
-        found.lean_sort();
+        found.sort();
         found
     }
 
@@ -597,10 +595,10 @@ impl Acls {
             return true;
         }
         let (of_kind, requester) = (&self.kinds[kind as usize], Requester::new(client));
-        let decides = |rules: &SortedSet<Rule>, wanted| {
+        let decides = |rules: &BTreeSet<Rule>, wanted| {
             rules.iter().any(|rule| rule.decides(&requester, operation) == Some(wanted))
         };
-        let denied = |rules: Option<&SortedSet<Rule>>| rules.is_some_and(|it| decides(it, Permission::Deny));
+        let denied = |rules: Option<&BTreeSet<Rule>>| rules.is_some_and(|it| decides(it, Permission::Deny));
         if denied(of_kind.literal.get(ANY)) {
             return false;
         }

@@ -137,9 +137,7 @@ const MIB: i64 = 1 << 20;
 
 #[cfg(test)]
 mod tests {
-    use std::fmt::Write;
-
-    use ottla_lean::SortedSet;
+    use std::{collections::BTreeSet, fmt::Write};
 
     use super::*;
 
@@ -325,7 +323,7 @@ mod tests {
             "allow.everyone.if.no.acl.found",
             "super.users",
         ];
-        let ours: SortedSet<String> = BROKER
+        let ours: BTreeSet<String> = BROKER
             .iter()
             .filter(|setting| !own.contains(&setting.name) && !setting.internal)
             .map(|setting| match differ.iter().find(|(name, _)| *name == setting.name) {
@@ -353,7 +351,7 @@ mod tests {
     #[test]
     fn names_are_unique() {
         for table in [TOPIC, BROKER, GROUP] {
-            let mut seen = SortedSet::new();
+            let mut seen = BTreeSet::new();
             assert!(table.iter().flat_map(Setting::names).all(|name| seen.insert(name)));
         }
     }

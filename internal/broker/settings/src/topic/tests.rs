@@ -1,6 +1,5 @@
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_records::{Compression, Level, LogId, TimestampType};
 use ottla_storage::{LogSettings, Tiering};
 
@@ -295,7 +294,7 @@ fn minus_one_keeps_records_forever() {
 fn logs_begin_their_segments_at_different_times() {
     let effective = topic(&[("segment.ms", "1000"), ("segment.jitter.ms", "5000")]);
     let effective = effective.resolve(&BrokerSettings::default());
-    let ages: SortedSet<_> =
+    let ages: BTreeSet<_> =
         (1..100).map(|log| effective.log_settings("t", 0, LogId(log)).segment_age).collect();
     assert!(ages.len() > 50, "{ages:?}");
     assert!(ages.iter().all(|age| !age.is_zero() && *age <= Duration::from_secs(1)), "{ages:?}");

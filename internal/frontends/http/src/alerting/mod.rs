@@ -21,9 +21,11 @@ mod waiting;
 use std::rc::Rc;
 
 use ottla_engine::operator::receive_alert_tests;
-use ottla_lean::task::spawn_local;
 use serde_json::{Value, json};
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::spawn_local,
+};
 
 pub use self::stop::StopCause;
 pub(crate) use self::{

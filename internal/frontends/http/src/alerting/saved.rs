@@ -6,8 +6,10 @@ use std::{
 };
 
 use ottla_engine::{load_note, store_note};
-use ottla_lean::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::spawn_local,
+    time::{sleep, timeout},
+};
 
 use crate::{
     alerts::{Alerts, Ledger, LedgerFile},

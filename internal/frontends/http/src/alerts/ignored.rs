@@ -43,7 +43,6 @@ fn parts(entry: &str) -> (&str, Option<&str>) {
 
 #[cfg(test)]
 mod tests {
-    use ottla_lean::LeanSort;
 
     use super::*;
 
@@ -55,7 +54,7 @@ mod tests {
         let has_severity =
             |rest: &str| ["note |", "warning |", "problem |"].iter().any(|it| rest.starts_with(it));
         let mut codes = Vec::from_iter(rows.filter(|it| has_severity(it.1)).map(|it| it.0));
-        codes.lean_sort();
+        codes.sort();
         let expected = codes.join("\n") + "\n";
         if std::env::var_os("UPDATE_DOCS").is_some() {
             return std::fs::write("src/alerts/codes.txt", expected).unwrap();

@@ -10,7 +10,6 @@ use ottla_engine::{
     queue_admin::{LetterPlan, plan_letters, prepare_letters},
     rules::{Operation, ResourceKind},
 };
-use ottla_lean::LeanSort;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -93,7 +92,7 @@ pub(crate) async fn list(mut request: Request) -> Answer {
             open.add(paging.open);
         }
     }
-    items.lean_sort_by_key(place_of);
+    items.sort_by_key(place_of);
     // The page ends where the first leader has stopped, so that the next one skips no letter.
     let next = stops.into_iter().chain(items.get(LISTED_MAX).map(place_of)).min();
     items.retain(|it| next.is_none_or(|next| place_of(it) < next));

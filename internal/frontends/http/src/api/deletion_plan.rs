@@ -1,6 +1,9 @@
 //! Observes topics and groups for the plan of a change that deletes records. The rules are in [`ottla_health::deletion`].
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use hyper::StatusCode;
 use ottla_engine::{
@@ -13,7 +16,6 @@ use ottla_health::{
     deletion::{Contents, Loss, Partition, Place, Plan},
     retention::{PAUSED, Retention, Shrinking},
 };
-use ottla_lean::SortedMap;
 use ottla_storage::{GroupKind, Log, gaps::gaps_of};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -158,7 +160,7 @@ async fn of_changes(request: &Request, changes: Vec<(&Topic, Shrinking)>) -> Pla
     let now = broker.clock().wall().0;
     let interval = Some(broker.settings().retention_check_interval);
     let mut has_hidden_topics = false;
-    let mut by_time = SortedMap::<_, Vec<_>>::new();
+    let mut by_time = BTreeMap::<_, Vec<_>>::new();
     for (topic, change) in changes {
         if request.sees(ResourceKind::Topic, &topic.name) {
             by_time.entry(change.kept_since(now, interval)).or_default().push((topic, change));

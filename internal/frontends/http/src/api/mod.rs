@@ -29,7 +29,6 @@ pub(crate) mod waiting;
 use std::pin::Pin;
 
 use ottla_engine::rules::ResourceKind;
-use ottla_lean::LeanSort;
 use serde_json::{Value, json};
 use tokio::task::{JoinHandle, spawn_local};
 
@@ -62,6 +61,6 @@ fn ranked_list(query: &Query, ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Valu
 
 /// The body of that answer.
 fn ranked(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Value) -> Result<Value, Error> {
-    ranks.lean_sort();
+    ranks.sort();
     query.listing(&mut ranks, |rank| item(rank.2))
 }

@@ -12,7 +12,6 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_health::reset::{Change, Move, Standing, scope};
-use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_storage::{OffsetKey, OffsetRow, Shard, gaps::gaps_of};
 use serde::Deserialize;
@@ -108,7 +107,7 @@ fn page<'a>(
         let found = positions.iter().enumerate().filter(|(_, it)| query.finds(&it.topic));
         let mut ranks: Vec<Rank<'_>> =
             found.map(|(at, it)| (if by_lag { it.lag().unwrap_or(-1) } else { 0 }, &*it.topic, at)).collect();
-        ranks.lean_sort();
+        ranks.sort();
         let shown = Vec::from_iter(query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]));
         let ages = ages_ms(broker, &shown, None, &mut missing).await?;
         let (mut items, peers) = (Vec::new(), Peers::of(broker));

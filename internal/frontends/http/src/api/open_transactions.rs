@@ -7,7 +7,6 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     transactions::OpenInPartition,
 };
-use ottla_lean::LeanSort;
 use ottla_records::{Marker, Outcome};
 use ottla_storage::Shard;
 use serde::{Deserialize, Serialize};
@@ -60,9 +59,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         (covered, total) = (covered.saturating_add(partitions), total.saturating_add(count));
         items.extend(first);
     }
-    items.lean_sort_by_key(|it| {
-        (it.held.filter(|_| by_held), it.topic.clone(), it.partition, it.first_offset)
-    });
+    items.sort_by_key(|it| (it.held.filter(|_| by_held), it.topic.clone(), it.partition, it.first_offset));
     if request.is_part() {
         return Reply::of(&(covered, total, query.first_pages(&mut items)?));
     }

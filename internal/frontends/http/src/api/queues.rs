@@ -1,5 +1,7 @@
 //! Lists, pauses, resumes, purges and deletes queues.
 
+use std::collections::BTreeMap;
+
 use hyper::StatusCode;
 use ottla_engine::{
     delivery::{OpenLetters, count_open_letters},
@@ -9,7 +11,6 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     settings::{DELIVERY_PAUSED, SettingChange, SettingChanges},
 };
-use ottla_lean::SortedMap;
 use ottla_storage::GroupKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -63,7 +64,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         return Err(error.clone().into());
     }
     let mut letters =
-        SortedMap::from_iter(letters.into_iter().map(|(group, count)| (group.to_string(), count)));
+        BTreeMap::from_iter(letters.into_iter().map(|(group, count)| (group.to_string(), count)));
     for (group, count) in others.parts.into_iter().flat_map(|(_, part)| part) {
         letters.entry(group).or_default().add(count);
     }

@@ -1,5 +1,7 @@
 //! The settings of the broker, and the JSON of all settings. The engine's descriptions never contain a secret.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::{
     rules::{Operation, ResourceKind},
     settings::{
@@ -7,7 +9,6 @@ use ottla_engine::{
         describe_broker,
     },
 };
-use ottla_lean::SortedMap;
 use ottla_text::units;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
@@ -24,7 +25,7 @@ use crate::{
 
 /// Settings in a request. A value is text, a number, a boolean, or `null` for the default.
 #[derive(Default, Deserialize)]
-pub(super) struct NewSettings(SortedMap<String, Option<Box<RawValue>>>);
+pub(super) struct NewSettings(BTreeMap<String, Option<Box<RawValue>>>);
 
 impl NewSettings {
     /// The values without units.

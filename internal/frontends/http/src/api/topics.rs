@@ -14,7 +14,6 @@ use ottla_engine::{
     settings::{TOPIC, describe_topic, letter_group, schedule_target},
 };
 use ottla_health::deletion::Plan;
-use ottla_lean::LeanSort;
 use ottla_storage::{Log, Shard};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -352,7 +351,7 @@ impl<'a> Usage<'a> {
     fn item(&self, topic: &Topic) -> Value {
         // Running groups come first. An unknown lag ranks last.
         let mut groups = self.groups(topic).to_vec();
-        groups.lean_sort_by_key(|(is_running, total, id)| (Reverse((*is_running, total.lag())), *id));
+        groups.sort_by_key(|(is_running, total, id)| (Reverse((*is_running, total.lag())), *id));
         let shown =
             groups.iter().take(GROUPS_SHOWN).map(|(_, total, id)| with_lag(total, json!({ "id": id })));
         let mut item = json!({

@@ -9,7 +9,6 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     transactions::{TransactionError, TransactionOverview},
 };
-use ottla_lean::LeanSort;
 use ottla_records::TimestampMs;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -79,7 +78,7 @@ pub(crate) async fn get(request: Request) -> Answer {
         request.sees(ResourceKind::Topic, name).then_some((name, numbers))
     });
     let mut visible = Vec::from_iter(visible);
-    visible.lean_sort();
+    visible.sort();
     let now = request.broker().clock().wall();
     let mut item = item(&request.names[0], transaction.record(), transaction.state(), now);
     item["topics"] =

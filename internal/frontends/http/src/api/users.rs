@@ -6,9 +6,9 @@ use ottla_engine::{
     operator::OperatorCall,
     rules::{Mechanism, Operation, ResourceKind, check_password, check_user_name},
 };
-use ottla_lean::task::spawn_blocking;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::task::spawn_blocking;
 
 use super::{
     complete, done,

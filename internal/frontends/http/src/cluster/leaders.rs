@@ -1,7 +1,7 @@
 //! Asks the leaders of some partitions for their current figures. This broker answers for its own partitions in the same way.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -14,7 +14,6 @@ use ottla_engine::{
     lag::{Backlog, first_unread_time},
     read::look_up_all,
 };
-use ottla_lean::SortedMap;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Log, Shard, TimeQuery, gaps::gaps_of};
 use serde::{Deserialize, Serialize};
@@ -98,7 +97,7 @@ pub(crate) async fn ask(
     lookups: &[Lookup],
     detail: &Detail,
 ) -> Result<(Vec<Option<Led>>, Missing), Error> {
-    let (topics, peers, mut by_leader) = (broker.topics(), Peers::of(broker), SortedMap::<_, Vec<_>>::new());
+    let (topics, peers, mut by_leader) = (broker.topics(), Peers::of(broker), BTreeMap::<_, Vec<_>>::new());
     let log = |(name, partition, _): &Lookup| topics.named(name)?.partitions.get(*partition);
     for (at, lookup) in lookups.iter().enumerate() {
         if let Some(node) = log(lookup).and_then(|log| peers.other_leader(Shard::of_log(log.id()))) {

@@ -1,10 +1,9 @@
 //! The other brokers of a cluster, and the errors for partitions and groups that they serve.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{Broker, Topic};
-use ottla_lean::SortedSet;
 use ottla_storage::{ClusterView, Shard};
 
 use crate::reply::Error;
@@ -55,7 +54,7 @@ impl Peers {
     /// The other brokers that lead partitions of these topics.
     pub(crate) fn other_leaders(&self, topics: &[Arc<Topic>]) -> Vec<i32> {
         let shards = topics.iter().flat_map(|it| &it.partitions).map(|log| Shard::of_log(log.id()));
-        SortedSet::from_iter(shards.filter_map(|it| self.other_leader(it))).into_iter().collect()
+        BTreeSet::from_iter(shards.filter_map(|it| self.other_leader(it))).into_iter().collect()
     }
 
     pub(crate) fn not_leader(&self, topic: &Topic, partition: usize) -> Error {

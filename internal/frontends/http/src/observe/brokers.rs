@@ -1,6 +1,5 @@
 //! The list of brokers, with the load of each.
 
-use ottla_lean::LeanSort;
 use serde_json::{Map, Value, json};
 
 use super::facts::Facts;
@@ -58,7 +57,7 @@ pub(super) fn list(request: &Request, own: &Value, others: &Answers<Value>) -> A
     items.retain(|it| {
         [it["id"].to_string(), text(&it["zone"]), text(&it["address"])].iter().any(|it| query.finds(it))
     });
-    items.lean_sort_by_key(|it| {
+    items.sort_by_key(|it| {
         (it[sort].as_f64().map(|number| number.ceil() as i64), text(&it[sort]), it["id"].as_i64())
     });
     Ok(others.missing.reply(query.listing(&mut items, Value::clone)?))

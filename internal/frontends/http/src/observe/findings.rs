@@ -16,7 +16,6 @@ use ottla_health::{
     lag::{EXCUSES, Look, Verdict, judge},
     shortened,
 };
-use ottla_lean::LeanSort;
 use ottla_storage::GroupKind;
 use serde_json::{Map, Value, json};
 
@@ -235,7 +234,7 @@ impl Findings<'_> {
                 all.push(Judged { id, total, verdict });
             }
         }
-        all.lean_sort_by_key(|it| Reverse((it.total.known, it.id)));
+        all.sort_by_key(|it| Reverse((it.total.known, it.id)));
         all
     }
 

@@ -1,7 +1,8 @@
 //! Joins the findings of all brokers.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::lag::GroupLag;
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_storage::GroupKind;
 use serde_json::{Value, json};
 
@@ -23,10 +24,10 @@ pub(super) fn findings(
     let silent = json!({ "items": Value::from_iter(silent) });
     let reports = || [&silent, own].into_iter().chain(others.iter().map(|(_, report)| report));
     let mut items = Vec::from_iter(reports().filter_map(|it| it["items"].as_array()).flatten());
-    items.lean_sort_by_key(|it| (it["severity"] != "error", it["severity"] == "note"));
+    items.sort_by_key(|it| (it["severity"] != "error", it["severity"] == "note"));
 
     // The first finding of each kind, and their number.
-    let mut kinds = SortedMap::new();
+    let mut kinds = BTreeMap::new();
     items.retain(|&item| {
         let (_, count) = kinds.entry(item["kind"].as_str().unwrap_or_default()).or_insert((item, 0));
         *count += 1;

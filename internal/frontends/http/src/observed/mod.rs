@@ -20,10 +20,12 @@ pub(crate) mod requests;
 pub(crate) mod tracks;
 pub(crate) mod trends;
 
-use std::cell::{Cell, RefCell};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
 
 use ottla_engine::rules::ResourceKind;
-use ottla_lean::SortedSet;
 use tokio::sync::Mutex;
 
 use self::{history::History, lag_series::LagSeries, trends::Trends};
@@ -33,7 +35,7 @@ use self::{history::History, lag_series::LagSeries, trends::Trends};
 pub(crate) struct Exporters {
     pub(crate) recent_requests: RefCell<requests::RecentRequests>,
     /// The listeners that have had a connection at a scrape. Their series stay when the last one closes.
-    pub(crate) listeners: RefCell<SortedSet<Box<str>>>,
+    pub(crate) listeners: RefCell<BTreeSet<Box<str>>>,
     /// Held while a scrape reads offsets, because those of the current group are not counted against the budget yet.
     pub(crate) reading_commits: Mutex<()>,
 }

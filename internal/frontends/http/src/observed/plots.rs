@@ -2,7 +2,8 @@
 //!
 //! The newest steps of all brokers count as simultaneous, so their clocks need not agree.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The series that show the greatest value in a step.
@@ -17,7 +18,7 @@ pub(crate) struct Plots {
     pub(crate) step_ms: i64,
     /// The end of each step.
     pub(crate) time: Vec<i64>,
-    pub(crate) series: SortedMap<String, Vec<Option<f64>>>,
+    pub(crate) series: BTreeMap<String, Vec<Option<f64>>>,
     /// Only for a topic or a group: whether values were lost. If not, `None` in a series means that there was nothing to measure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) incomplete: Option<bool>,

@@ -5,8 +5,6 @@
 
 use std::{collections::HashMap, ops::RangeInclusive, time::Duration};
 
-use ottla_lean::LeanSort;
-
 /// The length of a short step.
 pub(crate) const STEP_SECONDS: u64 = 5;
 /// How many short steps a track keeps. A long step is as long as all of them together.
@@ -160,7 +158,7 @@ impl<const N: usize> Tracks<N> {
         self.tracks.retain(|_, track| track.read == end);
         let mut weakest =
             Vec::from_iter(self.tracks.iter().map(|(key, it)| (it.reading.need, it.needed, *key)));
-        weakest.lean_sort();
+        weakest.sort();
         let mut weakest = weakest.into_iter();
         for reading in waiting.into_iter().rev().flatten() {
             if self.tracks.len() >= most {

@@ -1,8 +1,9 @@
 //! AlterReplicaLogDirs (34), versions 0 to 2: there is one data directory or bucket, so every partition is already where it
 //! can be.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::rules::Operation;
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::alter_replica_log_dirs::{
@@ -24,7 +25,7 @@ pub(crate) fn handle(
     let here = context.broker().ownership().log_dir();
     let topics = context.broker().topics();
     let allowed = context.check_cluster(Operation::Alter);
-    let mut results: SortedMap<&Str, Vec<AlterReplicaLogDirPartitionResult>> = SortedMap::new();
+    let mut results: BTreeMap<&Str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
         let is_here = here.as_ref().map(|here| here.name == *dir.path);
         for topic in &dir.topics {

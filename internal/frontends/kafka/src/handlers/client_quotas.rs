@@ -7,7 +7,6 @@ use std::{
 };
 
 use ottla_engine::rules::{Operation, QuotaChange, QuotaEntity, QuotaKind};
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::{
@@ -220,7 +219,7 @@ fn entity(parts: &[alter_client_quotas::EntityData]) -> Result<QuotaEntity, Refu
 }
 
 fn changes_of(entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<QuotaChange>, Refusal> {
-    let mut changes = SortedMap::new();
+    let mut changes = BTreeMap::new();
     for OpData { key, value, remove, .. } in ops {
         let Some(kind) = QuotaKind::from_name(key).filter(|kind| entity.can_have(*kind)) else {
             // Like Kafka, this ignores the removal of a quota that cannot exist.

@@ -2,6 +2,8 @@
 //! this for classic groups. From version 1 on, the response includes the protocol of each member (KIP-1099).
 //! A group that is listed several times is described once.
 
+use std::collections::BTreeSet;
+
 use ottla_engine::{
     coordinator::{
         InstanceId,
@@ -10,7 +12,6 @@ use ottla_engine::{
     groups::GroupDescription,
     rules::{Operation, ResourceKind},
 };
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::consumer_group_describe::{
@@ -72,7 +73,7 @@ async fn find(context: &Context, group_id: &str) -> Result<consumer::GroupDescri
         Ok(Some(GroupDescription::Consumer(group))) => {
             let assigned =
                 group.members.iter().flat_map(|member| member.assignment.iter().chain(&member.target));
-            for topic in assigned.map(|topic| &*topic.name).collect::<SortedSet<_>>() {
+            for topic in assigned.map(|topic| &*topic.name).collect::<BTreeSet<_>>() {
                 check(ResourceKind::Topic, topic)?;
             }
             Ok(group)

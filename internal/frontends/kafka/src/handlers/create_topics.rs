@@ -6,7 +6,6 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     settings::{TopicSettings, describe_topic, letter_group, schedule_target},
 };
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str, Uuid,
     messages::create_topics::{
@@ -193,7 +192,7 @@ fn domain_request(
             return Err((ErrorCode::INVALID_REQUEST, why));
         }
         let mut indexes: Vec<i32> = topic.assignments.iter().map(|a| a.partition_index).collect();
-        indexes.lean_sort();
+        indexes.sort();
         let dense = indexes.iter().enumerate().all(|(i, index)| i as i32 == *index);
         let placement = context.placement();
         let ours = topic.assignments.iter().all(|it| placement.accepts(&it.broker_ids));

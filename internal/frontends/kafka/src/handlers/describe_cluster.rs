@@ -10,12 +10,12 @@ use ottla_engine::{
     rules::Operation,
     schemas::RegistryUser,
 };
-use ottla_lean::task::spawn_local;
 use ottla_protocol::{
     ErrorCode, OPERATOR_CALL,
     messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
 use serde_json::Value;
+use tokio::task::spawn_local;
 
 use super::queue_calls::{self, CallError, require, unavailable};
 use crate::{

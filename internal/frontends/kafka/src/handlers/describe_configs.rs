@@ -12,7 +12,6 @@ use ottla_engine::{
         describe_client_metrics, describe_group, describe_topic_with,
     },
 };
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     EncodeError, Encoder, ErrorCode, Message, Piece, Str,
     messages::describe_configs::{
@@ -172,7 +171,7 @@ fn look_up(
         ConfigResource::Broker(Brokers::This) => {
             let mut all: Vec<_> = describe_broker(&settings).chain(describe_location(context)).collect();
             all.extend(describe_certificates(context));
-            all.lean_sort_by_key(|setting| setting.name);
+            all.sort_by_key(|setting| setting.name);
             entries(&mut all.into_iter())
         }
         ConfigResource::Broker(Brokers::All) => entries(&mut describe_all_brokers(&settings)),

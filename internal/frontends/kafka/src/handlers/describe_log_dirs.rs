@@ -1,10 +1,9 @@
 //! DescribeLogDirs (35), versions 0 to 5: returns the data directory, the free space there, and the size of each
 //! partition. In a cluster, it returns the bucket, and the partitions that this broker leads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_engine::rules::Operation;
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::describe_log_dirs::{
@@ -80,8 +79,7 @@ fn topics(context: &Context, asked: Option<&[DescribableLogDirTopic]>) -> Vec<De
             .collect();
     };
     // Each partition is described once, because a description is longer than its part of the request.
-    // A request can name millions of partitions, which are too many for a `SortedSet`.
-    let mut once: SortedMap<&Str, BTreeSet<i32>> = SortedMap::new();
+    let mut once: BTreeMap<&Str, BTreeSet<i32>> = BTreeMap::new();
     for topic in asked {
         once.entry(&topic.topic).or_default().extend(&topic.partitions);
     }

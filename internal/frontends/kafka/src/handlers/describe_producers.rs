@@ -1,10 +1,9 @@
 //! DescribeProducers (61), version 0: lists the idempotent producers that the broker remembers for each partition, with
 //! their open transactions.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_engine::rules::{Operation, ResourceKind};
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode,
     messages::describe_producers::{
@@ -75,7 +74,7 @@ async fn producers(context: &Context, log: &Arc<dyn Log>) -> Option<Vec<Producer
     }
     let (known, open) = ownership.producers(log).await.ok()?;
     let mut states =
-        SortedMap::from_iter(known.iter().map(|producer| (producer.producer_id, state(producer))));
+        BTreeMap::from_iter(known.iter().map(|producer| (producer.producer_id, state(producer))));
     for OpenTransaction { producer, first } in open {
         // A repair forgets producers, but not their transactions.
         let forgotten = ProducerState {

@@ -1,12 +1,11 @@
 //! DescribeTopicPartitions (75), version 0: describes topics in pages, sorted by name.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use ottla_engine::{
     Topic, Topics,
     rules::{Operation, ResourceKind},
 };
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     EncodeError, ErrorCode,
     messages::describe_topic_partitions::{
@@ -41,7 +40,7 @@ fn page(
     topics: &Topics,
     request: &DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let names: SortedSet<&str> = if request.topics.is_empty() {
+    let names: BTreeSet<&str> = if request.topics.is_empty() {
         let names = topics.listed().map(|topic| &*topic.name);
         names.filter(|name| context.allows_silently(Operation::Describe, ResourceKind::Topic, name)).collect()
     } else {

@@ -3,11 +3,10 @@
 //! A client reaches a follower in two ways. The leader names it as the preferred replica for the client's rack (KIP-392),
 //! or Metadata names it as the leader for a client that has told its zone, or [for KafkaJS](crate::one_leader).
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_engine::rules::{Operation, ResourceKind};
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_protocol::ErrorCode;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{Following, Log, Shard};
@@ -37,7 +36,7 @@ impl FollowedLogs {
         logs: impl Iterator<Item = (&'a Arc<dyn Log>, Option<Offset>)>,
     ) -> Self {
         let cluster = context.broker().ownership().peers();
-        let (mut followed, mut unknown) = (Vec::new(), SortedSet::new());
+        let (mut followed, mut unknown) = (Vec::new(), BTreeSet::new());
         for (log, needed) in logs.filter(|(log, _)| !context.broker().ownership().leads(log)) {
             match cluster.following(log.id()) {
                 Some(it) if needed.is_some_and(|end| end <= log.bounds().high_watermark) => {
@@ -54,7 +53,7 @@ impl FollowedLogs {
                 followed.extend(cluster.following(log).map(|it| (log, it)));
             }
         }
-        followed.lean_sort_by_key(|(log, _)| *log);
+        followed.sort_by_key(|(log, _)| *log);
         Self(followed)
     }
 
@@ -155,7 +154,7 @@ pub(super) async fn preferred_replicas(
             .in_zone(rack, log, context.identity.node_id, placement.replication_factor(replicas))
             .map(|node| (node, log))
     }));
-    let nodes = SortedSet::from_iter(followers.iter().flatten().map(|(node, _)| *node));
+    let nodes = BTreeSet::from_iter(followers.iter().flatten().map(|(node, _)| *node));
     let willing =
         join_all(nodes.into_iter().map(async |node| cluster.takes_readers(node).await.then_some(node))).await;
     // A recall interrupts the partition's other clients for a moment, so it is only for readers that may need it.

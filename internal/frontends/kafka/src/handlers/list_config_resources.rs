@@ -1,8 +1,9 @@
 //! ListConfigResources (74), versions 0 and 1: lists what has settings: topics, brokers and their loggers, and the
 //! groups and client metrics that have settings of their own. Version 0 lists client metrics only.
 
+use std::collections::BTreeSet;
+
 use ottla_engine::rules::Operation;
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::list_config_resources::{
@@ -23,7 +24,7 @@ pub(crate) fn handle(
     call: Call,
     request: ListConfigResourcesRequest,
 ) -> Result<Frame, EncodeError> {
-    let kinds: SortedSet<i8> = match &request.resource_types[..] {
+    let kinds: BTreeSet<i8> = match &request.resource_types[..] {
         _ if call.version == 0 => [CLIENT_METRICS].into(),
         [] => ALL.into(),
         given => given.iter().copied().collect(),

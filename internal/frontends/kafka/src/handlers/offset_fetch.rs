@@ -23,7 +23,6 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     unread::note_start,
 };
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str, WITH_POSITIONS,
     messages::offset_fetch::{
@@ -194,7 +193,7 @@ impl Fetch {
         }
         let mut keys: Vec<OffsetKey> = places.keys().copied().collect();
         // A store reads fastest if the keys are sorted by topic.
-        keys.lean_sort();
+        keys.sort();
         let (mut rest, mut commits) = (keys.as_slice(), Vec::new());
         loop {
             let (page, behind) = rest.split_at(rest.len().min(PAGE));

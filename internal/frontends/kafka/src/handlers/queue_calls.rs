@@ -1,7 +1,11 @@
 //! The calls of the command line about queues and offsets. They arrive in a tagged field of DescribeCluster, like
 //! [an operator's calls](ottla_engine::operator), but their permissions depend on the topics that they find.
 
-use std::{collections::BTreeSet, fmt::Display, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    time::Duration,
+};
 
 use ottla_engine::{
     delivery::{LetterChoice, ResendError, ScheduleCall, count_open_letters, letter_json},
@@ -11,7 +15,6 @@ use ottla_engine::{
     rules::{CLUSTER, Operation, ResourceKind},
     undelete::{self, UndeleteCall},
 };
-use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_protocol::ErrorCode;
 use ottla_storage::{
     StateStoreError,
@@ -19,7 +22,7 @@ use ottla_storage::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::{task::spawn_local, time::Instant};
 
 use crate::context::Context;
 
@@ -171,7 +174,7 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
     require(context, Operation::Describe, ResourceKind::Group, group)?;
     let sees = |topic: &str| context.allows_silently(Operation::Describe, ResourceKind::Topic, topic);
     let (progress, mut topics) =
-        (context.broker().queues().progress_from_leaders(group).await?, SortedMap::new());
+        (context.broker().queues().progress_from_leaders(group).await?, BTreeMap::new());
     let (mut partitions, mut is_complete) = (Vec::new(), true);
     for it in &progress {
         if !sees(&it.topic.name) {

@@ -3,8 +3,8 @@
 use std::{future::pending, panic::resume_unwind};
 
 use ottla_engine::{TopicBatch, TopicOutcome};
-use ottla_lean::task::spawn_local;
 use ottla_storage::StateStoreError;
+use tokio::task::spawn_local;
 
 use crate::context::Context;
 

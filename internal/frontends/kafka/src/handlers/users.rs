@@ -1,13 +1,12 @@
 //! DescribeUserScramCredentials (50) and AlterUserScramCredentials (51), version 0: list, set and remove the passwords of
 //! users.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use ottla_engine::{
     UserChange,
     rules::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, Operation},
 };
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::{
@@ -45,7 +44,7 @@ pub(crate) fn describe(
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return frame(call.correlation_id, call.version, &response);
     }
-    let mut users: SortedMap<String, Vec<CredentialInfo>> = SortedMap::new();
+    let mut users: BTreeMap<String, Vec<CredentialInfo>> = BTreeMap::new();
     for (name, mechanism, iterations) in context.broker().security().users() {
         users.entry(name).or_default().push(CredentialInfo {
             mechanism: mechanism.code(),
@@ -111,7 +110,7 @@ async fn answer_alter(
             Ok(())
         }
     };
-    let mut outcomes: SortedMap<Str, Result<(), Refusal>> = SortedMap::new();
+    let mut outcomes: BTreeMap<Str, Result<(), Refusal>> = BTreeMap::new();
     let mut changes = Vec::new();
     for deletion in &request.deletions {
         let change = check(&deletion.name, deletion.mechanism).and_then(|()| {
@@ -157,7 +156,7 @@ async fn answer_alter(
 }
 
 /// Adds the outcome of a change. A user has one outcome, which is the first error.
-fn add(outcomes: &mut SortedMap<Str, Result<(), Refusal>>, user: &Str, outcome: Result<(), Refusal>) {
+fn add(outcomes: &mut BTreeMap<Str, Result<(), Refusal>>, user: &Str, outcome: Result<(), Refusal>) {
     let of_user = outcomes.entry(user.clone()).or_insert(Ok(()));
     if of_user.is_ok() {
         *of_user = outcome;

@@ -1,6 +1,5 @@
 //! DescribeClientQuotas and AlterClientQuotas, versions 0 and 1.
 
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Message,
     messages::{
@@ -119,7 +118,7 @@ fn filters_select_by_name_default_and_type() {
     let ip = "ip ::1 connection_creation_rate=7";
     let mut check = |filter: &[(&str, i8, Option<&str>)], strict, expected: &[&str]| {
         let mut found = list(&mut client, filter, strict);
-        found.lean_sort();
+        found.sort();
         assert_eq!(found, expected, "{filter:?} {strict}");
     };
     check(&[], false, &[c, default, ip, both, a]);

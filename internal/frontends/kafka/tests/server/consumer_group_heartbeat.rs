@@ -1,6 +1,5 @@
 //! ConsumerGroupHeartbeat, versions 0 and 1.
 
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Message, Str,
     messages::consumer_group_heartbeat::{
@@ -95,7 +94,7 @@ fn two_members_share_the_partitions() {
         got = assigned(&answer).filter(|topics| !topics.is_empty());
     }
     let mut all = [kept, got.unwrap().remove(0).1].concat();
-    all.lean_sort();
+    all.sort();
     assert_eq!(all, [0, 1, 2, 3]);
 }
 

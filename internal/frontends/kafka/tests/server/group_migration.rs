@@ -1,7 +1,6 @@
 //! Groups whose members switch between the classic protocol and KIP-848, in both directions.
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Message,
     messages::{
@@ -88,7 +87,7 @@ fn a_kip_848_member_joins_a_classic_group_and_shares_its_partitions() {
     let nothing = entered.assignment.as_ref().map(|assignment| assignment.topic_partitions.len());
     assert_eq!(nothing, Some(0), "the classic member has all partitions");
     let mut types = vec![(before.id.to_string(), 0), ("new".to_owned(), 1)];
-    types.lean_sort();
+    types.sort();
     assert_eq!(member_types(&mut client), types);
 
     drop((client, running));

@@ -1,7 +1,6 @@
 //! JoinGroup, versions 0 to 9.
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Message,
     messages::{
@@ -77,7 +76,7 @@ fn two_members_join_one_generation_and_the_leader_gets_both() {
     assert_eq!(led.protocol_name.as_deref(), Some("range"));
     let mut roster: Vec<_> =
         led.members.iter().map(|it| (it.group_instance_id.as_deref(), it.metadata.clone())).collect();
-    roster.lean_sort();
+    roster.sort();
     let second = Bytes::from_static(b"second");
     assert_eq!(roster, [(None, subscription(&["orders"])), (Some("reader-2"), second)]);
 }

@@ -10,7 +10,6 @@ use std::{
 
 use bytes::Bytes;
 use ottla_kafka::Patience;
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
@@ -100,7 +99,7 @@ fn large_requests_complete_although_others_stall() {
             answer.base_offset
         })
         .collect();
-    offsets.lean_sort();
+    offsets.sort();
     assert_eq!(offsets, [0, 1]);
     // Connections without progress were closed.
     assert!(liars.iter().any(|liar| ended(liar.stream().read(&mut [0]))));

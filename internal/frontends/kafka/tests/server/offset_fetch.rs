@@ -1,6 +1,5 @@
 //! OffsetFetch, versions 0 to 10.
 
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Message, Uuid,
     messages::{
@@ -134,7 +133,7 @@ fn every_version_returns_committed_offsets() {
             );
             if version >= 2 {
                 let (error, mut topics) = fetch(&mut client, version, group(id), None);
-                topics.lean_sort_by_key(|topic| std::cmp::Reverse(topic.2.len()));
+                topics.sort_by_key(|topic| std::cmp::Reverse(topic.2.len()));
                 assert_eq!(error, ErrorCode::NONE);
                 let of_orders = vec![first, second];
                 assert_eq!(

@@ -1,8 +1,7 @@
 //! The administration of ordered topics, and what their views refuse. `crates/ottla/tests/history` tests their guarantees.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode as Code,
     messages::{
@@ -302,7 +301,7 @@ fn an_abort_in_the_view_ends_the_transaction_in_its_partitions() {
     live.send(client, 12, topic, 2, 0).unwrap();
     let request = DescribeTransactionsRequest { transactional_ids: vec!["p".into()], ..Default::default() };
     let listed = client.call(0, &request).transaction_states.remove(0).topics;
-    let listed = SortedMap::from_iter(listed.iter().map(|it| (&*it.topic, &it.partitions[..])));
+    let listed = BTreeMap::from_iter(listed.iter().map(|it| (&*it.topic, &it.partitions[..])));
     assert_eq!(
         listed,
         [("all", &[0][..]), ("orders", &[2])].into(),

@@ -3,8 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_budget::block_thread_on;
 use ottla_engine::rules::{Operation, Pattern, Permission, ResourceKind};
-use ottla_lean::task::block_thread_on;
 use ottla_protocol::{
     ErrorCode,
     messages::{

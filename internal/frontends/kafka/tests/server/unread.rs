@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use ottla_lean::task::block_thread_on;
+use ottla_budget::block_thread_on;
 use ottla_protocol::{
     ErrorCode,
     messages::{

@@ -3,10 +3,9 @@
 mod routes;
 pub(crate) mod values;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut};
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, Record, TimestampMs};
 
 pub(crate) use self::routes::{decode_routes, encode_routes};
@@ -158,7 +157,7 @@ pub(crate) fn decode_checkpoint(value: &[u8]) -> Option<Vec<Followed>> {
     rest.is_empty().then(|| topics.concat())
 }
 
-pub(crate) fn encode_imported(old_ids: &SortedMap<LogId, LogId>) -> Vec<u8> {
+pub(crate) fn encode_imported(old_ids: &BTreeMap<LogId, LogId>) -> Vec<u8> {
     let mut out = vec![VERSION];
     put_list(&mut out, old_ids, |out, (new, old)| {
         put_varint(out, new.0);
@@ -167,7 +166,7 @@ pub(crate) fn encode_imported(old_ids: &SortedMap<LogId, LogId>) -> Vec<u8> {
     out
 }
 
-pub(crate) fn decode_imported(value: &[u8]) -> Option<SortedMap<LogId, LogId>> {
+pub(crate) fn decode_imported(value: &[u8]) -> Option<BTreeMap<LogId, LogId>> {
     let rest = &mut value.strip_prefix(&[VERSION])?;
     let pairs = list(rest, |rest| Some((LogId(varint(rest)?), LogId(varint(rest)?))))?;
     rest.is_empty().then(|| pairs.into_iter().collect())

@@ -1,7 +1,8 @@
 //! Gives a page of old records to all sessions whose backlog continues in it.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::records::Page;
-use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::{Options, QoS};
 use ottla_records::Offset;
 
@@ -37,7 +38,7 @@ impl Hub {
         if self.refills.round == Some(from) {
             self.refills.round = Some(next);
         }
-        let mut readers = SortedMap::from_iter(
+        let mut readers = BTreeMap::from_iter(
             waiting.iter().filter_map(|id| Some((*id, self.reader(*id, from, page.next)?))),
         );
         let mut matches = Vec::new();
@@ -116,7 +117,7 @@ impl Hub {
     fn find_readers(
         &self,
         message: &Message,
-        readers: &SortedMap<SessionId, Reader>,
+        readers: &BTreeMap<SessionId, Reader>,
         matches: &mut Vec<Match>,
     ) {
         if message.qos == QoS::AtMostOnce {

@@ -1,8 +1,7 @@
 //! Tracks unsaved changes. The journal saves urgent ones at once, and the rest with the next checkpoint.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc};
 
-use ottla_lean::SortedSet;
 use tokio::sync::Notify;
 
 use super::{Hub, Session, SessionId, Will};
@@ -12,7 +11,7 @@ use crate::{commit::Commit, format};
 #[derive(Default)]
 pub(crate) struct Changes {
     /// The sessions to save now.
-    pub(crate) urgent: SortedSet<SessionId>,
+    pub(crate) urgent: BTreeSet<SessionId>,
     /// The keys of the journal to remove now, the last one first.
     pub(crate) ended: Vec<String>,
     /// The wills that were published. The journal waits for them, because it must keep a will until its record is durable.
@@ -24,7 +23,7 @@ pub(crate) struct Changes {
     /// Signals that the next checkpoint should not wait.
     pub(crate) checkpoint_wanted: Rc<Notify>,
     /// The sessions for the next checkpoint.
-    pub(crate) dirty: SortedSet<SessionId>,
+    pub(crate) dirty: BTreeSet<SessionId>,
     last_token: u64,
 }
 
@@ -34,7 +33,7 @@ impl Changes {
         self.urgent.remove(&id);
         self.dirty.remove(&id);
         if session.is_stored {
-            let parts = SortedSet::from_iter(&session.changed_parts);
+            let parts = BTreeSet::from_iter(&session.changed_parts);
             self.ended.extend(parts.into_iter().map(|part| format::subscriptions_key(&session.key, *part)));
             self.ended.push([format::SESSION, &session.key].concat());
             self.wanted.notify_one();

@@ -32,14 +32,13 @@ mod shared;
 mod subscriptions;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     ops::{Bound, Index, IndexMut},
     rc::Rc,
     sync::Arc,
 };
 
 use ottla_engine::{failures::UNDELIVERED_RECORDS, metrics::MqttMetrics};
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_mqtt_protocol::{FilterTree, Options};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
@@ -84,13 +83,13 @@ pub(crate) struct Hub {
     /// Signals that the changes for the index take half of their memory.
     pub(crate) crowded: Rc<Notify>,
     /// How far the follower has read each routed log.
-    pub(crate) positions: SortedMap<LogId, Position>,
+    pub(crate) positions: BTreeMap<LogId, Position>,
     /// The journal's record of the routes, until a checkpoint has saved it.
     pub(crate) unsaved_routes: Option<Vec<u8>>,
     /// During the replay at a start: how far the follower was when each session was saved.
     pub(crate) saved_at: HashMap<SessionId, Positions>,
     /// When absent sessions end, or their wills are due.
-    deadlines: SortedSet<(TimestampMs, SessionId)>,
+    deadlines: BTreeSet<(TimestampMs, SessionId)>,
     /// Whether the absences of the stored sessions leave out a downtime that may be a wrong clock.
     pub(crate) doubts_downtime: bool,
     /// The wills that must be published now.
@@ -136,10 +135,10 @@ impl Hub {
             retained: NewRetained::new(&memory),
             crowded: Rc::default(),
             events: None,
-            positions: SortedMap::new(),
+            positions: BTreeMap::new(),
             unsaved_routes: None,
             saved_at: HashMap::new(),
-            deadlines: SortedSet::new(),
+            deadlines: BTreeSet::new(),
             doubts_downtime: false,
             due_wills: Vec::new(),
             changes: Changes::default(),
@@ -197,7 +196,7 @@ impl Hub {
 pub(crate) struct Sessions {
     slots: Vec<Option<Box<Session>>>,
     free: Vec<SessionId>,
-    by_key: SortedMap<Arc<str>, SessionId>,
+    by_key: BTreeMap<Arc<str>, SessionId>,
     groups: usize,
 }
 

@@ -6,9 +6,8 @@
 //!
 //! Filters are known only by their hashes. A collision adds records to a backlog, and catching up leaves those out again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_mqtt_protocol::{QoS, Shape, names};
 use ottla_records::Offset;
 
@@ -46,7 +45,7 @@ pub(crate) struct Parked {
     counter_bytes: usize,
     counters_charge: Charge,
     /// The shapes of the watched filters, with the number of each.
-    shapes: SortedMap<Shape, usize>,
+    shapes: BTreeMap<Shape, usize>,
     /// The matches that the index has not taken yet, by the hash of their filter.
     matches: HashMap<u64, Backlog>,
     matches_charge: Charge,
@@ -60,7 +59,7 @@ impl Parked {
             counters: Vec::new(),
             counter_bytes: memory.plan().parked_filters.max(1),
             counters_charge: memory.charge(Use::Index, 0),
-            shapes: SortedMap::new(),
+            shapes: BTreeMap::new(),
             matches: HashMap::new(),
             matches_charge: memory.charge(Use::Unindexed, 0),
         }
@@ -214,7 +213,7 @@ impl Hub {
         let id = self.sessions.insert(session);
         // Version 0.6.0 ignores an ended subscription, and may have saved the same filter again. That one replaces it.
         subscriptions
-            .lean_sort_by(|one, other| one.text.cmp(&other.text).then(other.has_ended.cmp(&one.has_ended)));
+            .sort_by(|one, other| one.text.cmp(&other.text).then(other.has_ended.cmp(&one.has_ended)));
         subscriptions.into_iter().for_each(|subscription| self.install(id, subscription));
         self.sessions[id].has_stored_parts = has_stored_parts;
         self.restore_scans(id, scans);

@@ -5,7 +5,6 @@
 
 use std::{collections::VecDeque, rc::Rc};
 
-use ottla_lean::LeanSort;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::LogId;
 
@@ -180,7 +179,7 @@ impl Queue {
     /// Prepares for a connection that takes this many unacknowledged messages. A PUBREL must not wait for that limit.
     pub(super) fn resume(&mut self, window: usize) {
         if self.entries.iter().skip(window).any(|entry| entry.stage == Stage::Release) {
-            self.entries.make_contiguous().lean_sort_by_key(|entry| entry.stage != Stage::Release);
+            self.entries.make_contiguous().sort_by_key(|entry| entry.stage != Stage::Release);
         }
     }
 

@@ -3,7 +3,7 @@
 //! The record of such a message carries its session, its number and its packet id. So message and receipt are durable
 //! together. After a crash, the records since the last checkpoint complete the saved receipts.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::commit::Commit;
 
@@ -16,7 +16,7 @@ const NUMBER_GAP_MAX: u64 = 1 << 32;
 /// The receipts of a session, by packet id.
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
-    pub(crate) open: SortedMap<u16, Receipt>,
+    pub(crate) open: BTreeMap<u16, Receipt>,
     /// The number for the next message.
     pub(crate) next: u64,
 }
@@ -57,7 +57,7 @@ impl Receipts {
     pub(crate) fn release(&mut self, id: u16) -> bool {
         let was_taken = self.open.remove(&id).is_some();
         if self.open.is_empty() {
-            self.open = SortedMap::new();
+            self.open = BTreeMap::new();
         }
         was_taken
     }

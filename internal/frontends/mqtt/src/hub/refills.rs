@@ -1,9 +1,12 @@
 //! Chooses the reads for sessions that need messages, and gives waiting entries their messages again.
 
-use std::{collections::VecDeque, ops::Bound, rc::Rc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    ops::Bound,
+    rc::Rc,
+};
 
 use ottla_engine::records::Page;
-use ottla_lean::SortedSet;
 use tokio::sync::Notify;
 
 use super::{
@@ -26,11 +29,11 @@ pub(crate) struct Refills {
     /// Those that need a read of their own.
     due: VecDeque<SessionId>,
     /// Those that catch up, by the record that they need next. One read serves all that are near each other.
-    pub(super) behind: SortedSet<(Location, SessionId)>,
+    pub(super) behind: BTreeSet<(Location, SessionId)>,
     /// The end of the last read that went round `behind`.
     pub(super) round: Option<Location>,
     /// Those that catch up, and have not been told about their latest entries.
-    pub(super) collecting: SortedSet<SessionId>,
+    pub(super) collecting: BTreeSet<SessionId>,
     /// When they were last told, by [`Hub::now`].
     pub(super) announced_ms: i64,
     reads: usize,

@@ -4,12 +4,11 @@
 //! retained ones, and only then the later messages. So a retained message never follows a newer one.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     hash::BuildHasher,
     rc::Rc,
 };
 
-use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{LogId, TimestampMs};
 
@@ -32,7 +31,7 @@ const TOPIC_BYTES: usize = 80;
 /// The most filters in one read of the index.
 const FILTERS_AT_ONCE: usize = 128;
 
-type Rows = SortedMap<String, Option<Vec<u8>>>;
+type Rows = BTreeMap<String, Option<Vec<u8>>>;
 
 /// The changes that the index has not taken yet, with the keys and values of its rows.
 pub(crate) struct NewRetained {

@@ -6,7 +6,6 @@
 //! The last member that unsubscribes stays, with an ended subscription, until it has acknowledged the waiting messages. The
 //! filter of the group ends meanwhile, like that of any session.
 
-use ottla_lean::LeanSort;
 use ottla_mqtt_protocol::{Options, QoS, RetainHandling};
 
 use super::{Entry, Hub, Session, SessionId, Subscription};
@@ -244,7 +243,7 @@ impl Hub {
         let entries =
             self.sessions[group].members.iter().flat_map(|member| &self.sessions[*member].queue.entries);
         let mut lent = Vec::from_iter(entries.filter(|entry| entry.group == Some(group)));
-        lent.lean_sort_by_key(|entry| entry.location);
+        lent.sort_by_key(|entry| entry.location);
         lent
     }
 

@@ -18,9 +18,11 @@ mod state;
 use std::{cell::Cell, io, sync::Arc};
 
 use ottla_engine::Broker;
-use ottla_lean::{Erased, task::spawn_blocking};
 use thiserror::Error;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::{
+    sync::{Mutex, OwnedMutexGuard},
+    task::spawn_blocking,
+};
 
 pub(crate) use self::{
     database::{Database, Summary},
@@ -68,9 +70,6 @@ impl Index {
     }
 }
 
-/// A database operation. The type of its result is erased.
-type Work = Box<dyn FnOnce(&mut Database) -> rusqlite::Result<Erased> + Send>;
-
 impl IndexGuard<'_> {
     /// Begins an empty database.
     pub(crate) async fn create(&mut self, broker: &Arc<Broker>) -> Result<(), IndexError> {
@@ -84,14 +83,10 @@ impl IndexGuard<'_> {
     }
 
     /// Does some work with the database, on another thread.
-    pub(crate) async fn run<T: Send + Sync + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Database) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, IndexError> {
-        self.run_erased(Box::new(|database| work(database).map(Erased::new))).await.map(Erased::take)
-    }
-
-    async fn run_erased(&mut self, work: Work) -> Result<Erased, IndexError> {
         let (outcome, summary) = self
             .on_thread(move |database| {
                 let database = database.as_mut().ok_or(io::Error::from(io::ErrorKind::NotFound))?;

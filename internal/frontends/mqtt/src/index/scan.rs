@@ -133,7 +133,6 @@ fn next_candidate(filter: &str, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_lean::LeanSort;
     use ottla_mqtt_protocol::QoS;
 
     use super::*;
@@ -163,7 +162,7 @@ mod tests {
     fn pages_find_what_a_search_through_all_topics_finds() {
         let mut topics = all(&["", "a", "a-", "a0", "$a", "b", "é"]);
         topics.retain(|topic| names::is_name(topic));
-        topics.lean_sort();
+        topics.sort();
         let db = database(&topics);
         for filter in all(&["", "a", "a-", "$a", "+", "#"]).into_iter().filter(|it| names::is_filter(it)) {
             let (mut found, mut from) = (Vec::new(), None);

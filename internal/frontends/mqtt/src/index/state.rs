@@ -4,7 +4,8 @@
 //! A row gets a new id when it changes after the journal has read it. So the journal finds all changes by their ids. A
 //! removed key keeps a row without a value until the journal has saved that.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::TimestampMs;
 use rusqlite::{OptionalExtension, Result, params};
 
@@ -32,7 +33,7 @@ impl Database {
     /// Changes retained messages, but adds none beyond `most`. Returns one of the topics that it has left out.
     pub(crate) fn put_retained(
         &mut self,
-        rows: &SortedMap<String, Option<Vec<u8>>>,
+        rows: &BTreeMap<String, Option<Vec<u8>>>,
         most: usize,
     ) -> Result<Option<String>> {
         self.put_all(rows.iter().filter(|(_, value)| value.is_none()))?;

@@ -1,21 +1,20 @@
 //! An import into a cluster gives the logs new ids, but the locations in the journal have the old ones. So the import adds a record
 //! with both, and the server goes on using the old ids.
 
-use std::error::Error;
+use std::{collections::BTreeMap, error::Error};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, LogId, NewRecord, TimestampMs};
 
 use crate::format::{IMPORTED, encode_imported};
 
 /// The batch that an import must append to `__mqtt_state`. `old_ids` has the former id of each new log.
-/// Programs for 0.3 pass a `BTreeMap`, and those for 0.4 a `SortedMap`.
+/// Programs for 0.3 pass a `BTreeMap`, and those for 0.4 a `BTreeMap`.
 pub fn imported_logs<'a>(
     old_ids: impl IntoIterator<Item = (&'a LogId, &'a LogId)>,
     timestamp: TimestampMs,
 ) -> Result<Bytes, Box<dyn Error>> {
-    let old_ids: SortedMap<_, _> = old_ids.into_iter().map(|(new, old)| (*new, *old)).collect();
+    let old_ids: BTreeMap<_, _> = old_ids.into_iter().map(|(new, old)| (*new, *old)).collect();
     let (mut batch, value) = (BatchBuilder::new(), encode_imported(&old_ids));
     batch.push(&NewRecord {
         timestamp,

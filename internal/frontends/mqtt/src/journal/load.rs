@@ -1,13 +1,12 @@
 //! Reads the journal at a start: once to check it, and once to fill the index.
 
-use std::{error::Error, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, error::Error, ops::Range, sync::Arc};
 
 use ottla_budget::INLINE_BYTES;
 use ottla_engine::{
     read::Isolation,
     records::{PageRequest, RecordReader},
 };
-use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::names;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Log, ReadError, TimeJudge};
@@ -31,7 +30,7 @@ pub(super) const BEFORE_REPLAY: TimestampMs = TimestampMs(i64::MIN);
 
 /// The ends of the routed logs, before any client has written. A repair can have moved one before the saved places.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogEnds(pub(crate) Arc<SortedMap<LogId, Offset>>);
+pub(crate) struct LogEnds(pub(crate) Arc<BTreeMap<LogId, Offset>>);
 
 /// Turns the records of the journal into rows of the index.
 struct Loader {
@@ -41,7 +40,7 @@ struct Loader {
     time: Arc<TimeJudge>,
     checkpoint: Vec<Followed>,
     /// The retained messages whose records a repair has removed, with their new values.
-    moved: SortedMap<String, Option<Vec<u8>>>,
+    moved: BTreeMap<String, Option<Vec<u8>>>,
 }
 
 /// A record of the journal, as the check sees it.
@@ -103,7 +102,7 @@ impl Server {
         let (now, time) = (self.hub.borrow().now(), broker.time().clone());
         self.hub.borrow_mut().doubts_downtime = is_clock_doubted(&time);
         let mut loader =
-            Loader { ends: ends.clone(), now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
+            Loader { ends: ends.clone(), now, time, checkpoint: Vec::new(), moved: BTreeMap::new() };
         let (reader, mut offsets) = (broker.reader().for_own_state(), all_offsets(journal));
         while !offsets.is_empty() {
             let page = reader.read(journal, request(&offsets), |record| {
@@ -262,7 +261,7 @@ mod tests {
         let mut db = Database::create(&dir.path().join("index")).unwrap();
         let clock = Arc::new(ManualClock::at(now.0));
         let time = TimeJudge::new(clock.clone(), Conditions::new(clock));
-        let mut loader = Loader { ends, now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
+        let mut loader = Loader { ends, now, time, checkpoint: Vec::new(), moved: BTreeMap::new() };
         let value =
             |location| Some(format::encode_indexed(&Message::retained(location, "", QoS::AtMostOnce, b"on")));
         for (key, offset) in [("retained:lost", 7), ("retained:kept", 8), ("retained:kept", 4)] {

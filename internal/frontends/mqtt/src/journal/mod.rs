@@ -8,14 +8,20 @@ mod imported;
 pub(crate) mod load;
 mod restore;
 
-use std::{collections::VecDeque, error::Error, mem};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    error::Error,
+    mem,
+};
 
 use ottla_engine::{CreateError, Reach, records::Origin};
-use ottla_lean::{SortedSet, task::spawn_local};
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, TimestampMs};
 use ottla_storage::Clock;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    task::spawn_local,
+    time::{Instant, sleep_until},
+};
 
 pub use self::imported::imported_logs;
 pub(crate) use self::load::{LogEnds, check};
@@ -38,7 +44,7 @@ const CLUSTER_BATCH_BYTES: usize = 16 << 10;
 /// A checkpoint that is being written.
 struct Unfinished {
     positions: Vec<Followed>,
-    sessions: SortedSet<SessionId>,
+    sessions: BTreeSet<SessionId>,
     /// The next changes of the index.
     rows: VecDeque<Row>,
     /// The id of the last change of the index, until all are read.
@@ -202,7 +208,7 @@ impl Hub {
     /// Some of the urgent changes. With the last of them comes the next part of the checkpoint, which is `None` after its end.
     fn next_batch(
         &mut self,
-        urgent: &mut SortedSet<SessionId>,
+        urgent: &mut BTreeSet<SessionId>,
         unfinished: &mut Option<Unfinished>,
         bytes: usize,
     ) -> Batch {
@@ -242,7 +248,7 @@ impl Hub {
     }
 
     /// Adds a session, with its groups and members that are urgent too. An entry that has moved between them must be saved once.
-    fn add_with_partners(&mut self, batch: &mut Batch, id: SessionId, urgent: &mut SortedSet<SessionId>) {
+    fn add_with_partners(&mut self, batch: &mut Batch, id: SessionId, urgent: &mut BTreeSet<SessionId>) {
         let mut due = vec![id];
         while let Some(id) = due.pop() {
             // It may have ended since the first batch.
@@ -258,7 +264,7 @@ impl Hub {
         let session = &mut self.sessions[id];
         let is_kept = session.is_persistent() || session.will.is_some();
         let has_pending_receipts = session.receipts.update();
-        let mut parts = SortedSet::from_iter(mem::take(&mut session.changed_parts));
+        let mut parts = BTreeSet::from_iter(mem::take(&mut session.changed_parts));
         if session.has_stored_parts != session.is_persistent() {
             parts.extend(session.subscriptions.iter().map(Subscription::part));
         }

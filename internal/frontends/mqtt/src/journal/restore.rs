@@ -3,7 +3,6 @@
 use std::{collections::HashMap, error::Error, time::Duration};
 
 use ottla_engine::failures::SKIPPED_RECORDS;
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{ReadError, conditions::Case};
 use tokio::time::sleep;
@@ -141,7 +140,7 @@ impl Server {
             due.iter().for_each(|parked| index.note_unparked(&parked.key));
             needed.extend(due.iter().filter_map(|parked| decode(parked, &self.memory)));
         }
-        needed.lean_sort_by_key(|saved| !saved.session.is_group());
+        needed.sort_by_key(|saved| !saved.session.is_group());
         let (hub, mut publishers) = (&mut *self.hub.borrow_mut(), Publishers::new());
         for mut saved in needed {
             let (has_changed, seen) = (ends.clamp_session(&mut saved), saved.seen.clone());

@@ -1,12 +1,11 @@
 //! MQTT in a simulated cluster. `OTTLA_SEEDS` makes the tests longer.
 
-use std::{io::ErrorKind, net::TcpStream, sync::Arc, thread, time::Duration};
+use std::{collections::BTreeSet, io::ErrorKind, net::TcpStream, sync::Arc, thread, time::Duration};
 
 use ottla_engine::{
     MQTT_STATE_TOPIC,
     operator::{OperatorCall, Paging, SessionName},
 };
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_mqtt::{Route, Routes};
 use ottla_records::{ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
@@ -55,7 +54,7 @@ fn takeovers_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
             if seed % 3 == 1 { "$share/g/n/#" } else { "n/#" },
             if seed % 5 == 4 { 1 } else { 2 },
         );
-        let mut flooded = SortedSet::new();
+        let mut flooded = BTreeSet::new();
         for round in 0..4 {
             let member = site.remove_active();
             let (address, host, flooder) =
@@ -88,11 +87,11 @@ fn takeovers_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
         }
         let active = site.active();
         assert_eq!(finish(&mut device, active), Ok(()));
-        let stored = SortedSet::from_iter(records(active, "machines").into_iter().map(|it| it.key));
+        let stored = BTreeSet::from_iter(records(active, "machines").into_iter().map(|it| it.key));
         assert!(!flooded.is_empty() && flooded.is_subset(&stored));
         let mut late = subscriber(active, "late", "plants/#", 1);
         assert_eq!(
-            SortedSet::from_iter(stored.iter().map(|_| late.take().topic.replace("plants/p/machines/", ""))),
+            BTreeSet::from_iter(stored.iter().map(|_| late.take().topic.replace("plants/p/machines/", ""))),
             stored
         );
     });
@@ -173,10 +172,10 @@ fn routed_topics_may_exist_already_grow_and_be_created_again() {
         resume(site.active()).subscribe("n/#", 1);
         let check = |round: &str| {
             let (active, names) =
-                (site.active(), SortedSet::from_iter((0..20).map(|it| format!("n/{round}/{it}"))));
+                (site.active(), BTreeSet::from_iter((0..20).map(|it| format!("n/{round}/{it}"))));
             names.iter().for_each(|name| publish(active, name, ""));
             let mut lamp = resume(active);
-            assert_eq!(SortedSet::from_iter(names.iter().map(|_| lamp.take().topic)), names);
+            assert_eq!(BTreeSet::from_iter(names.iter().map(|_| lamp.take().topic)), names);
             lamp.disconnect();
             pause(100);
         };
@@ -378,7 +377,7 @@ fn takeovers_with_other_routes_keep_backlogs_receipts_and_retained_messages() {
         }
         let mut lamp = resume(site.active());
         let mut payloads = [(); 4].map(|()| lamp.take().text().to_owned());
-        payloads.lean_sort();
+        payloads.sort();
         assert_eq!(payloads, ["gets a route", "loses its route", "new 1", "new 2"]);
         subscriber(site.active(), "late", MACHINE, 1).expect(&["loses its route"]);
         lamp.ping();

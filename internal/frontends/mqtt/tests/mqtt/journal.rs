@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::LeanSort;
 use ottla_mqtt::{MqttConfig, Route, Routes};
 use ottla_storage::AppendError;
 use ottla_storage_local::Options;
@@ -127,7 +126,7 @@ fn a_queued_message_survives_a_new_route() {
     // A session that is behind gets no order between partitions.
     let mut client = Client::connect(broker.mqtt_address(), &Hello::persistent("s"));
     let mut payloads = [client.take().payload, client.take().payload];
-    payloads.lean_sort();
+    payloads.sort();
     assert_eq!(payloads, [b"new", b"old"]);
 }
 

@@ -1,8 +1,7 @@
 //! Sessions without a connection: they cost no memory, and miss nothing.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_mqtt::MqttConfig;
 use ottla_mqtt_protocol::names;
 use ottla_storage::{Random, SeededRandom};
@@ -171,7 +170,7 @@ fn an_ended_session_leaves_nothing_for_the_next_one_with_its_id() {
     publish(&broker, "39", "new");
     assert_eq!(drain(&broker, "s"), [""; 0]);
     let kinds = || {
-        let mut keys = SortedSet::new();
+        let mut keys = BTreeSet::new();
         for (key, has_value) in journal_keys(&broker) {
             _ = if has_value { keys.insert(key) } else { keys.remove(&key) };
         }
@@ -212,9 +211,9 @@ fn sessions_that_are_behind_together_each_get_their_own_messages_from_every_part
     settle(&broker);
     for (first, mut client) in ids.map(|id| resume(&broker, id)).into_iter().enumerate() {
         let mut got = Vec::from_iter((0..1200).map(|_| client.take().text().parse::<usize>().unwrap()));
-        got.lean_sort_by_key(|number| number % 3);
+        got.sort_by_key(|number| number % 3);
         let mut expected = Vec::from_iter((first..6000).step_by(5));
-        expected.lean_sort_by_key(|number| number % 3);
+        expected.sort_by_key(|number| number % 3);
         assert_eq!(got, expected);
     }
 }

@@ -26,11 +26,11 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::{boxed, task::spawn_blocking};
 use parking_lot::RwLock;
 use thiserror::Error;
 use tokio::{
     sync::Mutex,
+    task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
 
@@ -236,7 +236,6 @@ impl Headroom {
         if bytes <= SMALL_WORK_BYTES || self.has_room(bytes) { Ok(()) } else { self.queue(line, bytes).await }
     }
 
-    #[boxed]
     async fn queue(&self, line: Line, bytes: usize) -> Result<(), NoHeadroom> {
         if self.follows_turn(bytes) {
             return Ok(());

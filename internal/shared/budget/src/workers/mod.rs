@@ -21,19 +21,18 @@ use std::{
     thread::available_parallelism,
 };
 
-use ottla_lean::{
-    boxed,
-    task::{block_thread_on, spawn_blocking},
-};
 use ottla_records::ConvertError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::spawn_blocking,
+};
 
 use self::worker::JOB_BYTES_MIN;
 pub use self::{
     limits::{DECODER_BYTES, HEADROOM_BYTES, RecordTooLarge, UnreadableBatch, WorkerLimits},
     worker::{INLINE_BYTES, Worker, forbid_codecs_on_this_thread},
 };
-use crate::{Budget, Headroom, Reservation, headroom::Claim};
+use crate::{Budget, Headroom, Reservation, block_thread_on, headroom::Claim};
 
 /// The workers of one broker. Its engine and its storage share them.
 #[derive(Clone, Debug)]
@@ -177,7 +176,6 @@ impl RecordWorkers {
     }
 
     /// Waits until a job of this size may run.
-    #[boxed]
     async fn begin(&self, kind: JobKind, bytes: usize) -> Attempt {
         let Pools { limits, small, ordinary, large, cores, headroom } = &*self.0;
         let is_large = bytes > ordinary.total();

@@ -9,8 +9,6 @@
 
 use std::mem;
 
-use ottla_lean::LeanSort;
-
 use super::{
     logical::Logical,
     put_bytes, put_long,
@@ -236,7 +234,7 @@ impl<'a> Encoder<'a> {
                 return result;
             }
             // A float would round a quoted number that a double keeps.
-            attempts.lean_sort_by_key(|it| (it.rank, branches[it.index] == Type::Float, it.index));
+            attempts.sort_by_key(|it| (it.rank, branches[it.index] == Type::Float, it.index));
         }
         self.first_fit(union, value, &attempts, depth)
     }

@@ -4,9 +4,10 @@
 //! for schemas from other parsers: `{"type": NAME}` is a reference, a namespace may have characters such as `-`, and a
 //! record counts as defined within its own fields when a short name is looked up.
 
-use std::{collections::HashSet, mem};
-
-use ottla_lean::{LeanSort, SortedMap};
+use std::{
+    collections::{BTreeMap, HashSet},
+    mem,
+};
 
 use super::{
     logical::Logical,
@@ -66,7 +67,7 @@ impl Schema {
 #[derive(Default)]
 struct Parser {
     is_strict: bool,
-    indexes: SortedMap<String, usize>,
+    indexes: BTreeMap<String, usize>,
     definitions: Vec<Option<Named>>,
     /// The types whose definitions have begun.
     declared: HashSet<usize>,
@@ -252,7 +253,7 @@ impl Parser {
                 _ => alias.into(),
             });
         }
-        aliases.lean_sort();
+        aliases.sort();
         aliases.dedup();
         aliases.shrink_to_fit();
         *list = Node::Array(aliases.iter().cloned().map(Node::String).collect());

@@ -3,9 +3,7 @@
 //! All forms have the standard keys in a fixed order, and then the sorted properties. Registries store the hash of
 //! the canonical form, so its bytes must never change. For that reason no library writes this JSON.
 
-use std::{mem, ops::Range};
-
-use ottla_lean::SortedMap;
+use std::{collections::BTreeMap, mem, ops::Range};
 
 use super::schema::split_name;
 use crate::json::node::Node;
@@ -30,7 +28,7 @@ pub(super) fn canonical(schema: &Node) -> String {
 pub(super) fn inlined(schema: &Node, imports: &[Node]) -> String {
     let mut printer = Printer { is_canonical: true, separate_within: Some(""), ..Printer::default() };
     printer.documents(schema, imports);
-    let mut used = SortedMap::new();
+    let mut used = BTreeMap::new();
     while let Some((name, _)) = printer.uses.pop() {
         if let Some((line, uses)) = printer.definitions.remove(name) {
             used.insert(name, line);
@@ -73,7 +71,7 @@ struct Printer<'a> {
     text: String,
     uses: Uses<'a>,
     /// The text and the uses of each named type.
-    definitions: SortedMap<&'a str, (String, Uses<'a>)>,
+    definitions: BTreeMap<&'a str, (String, Uses<'a>)>,
 }
 
 impl<'a> Printer<'a> {
@@ -174,7 +172,7 @@ impl<'a> Printer<'a> {
 
     /// Ends an object with all members but the standard ones.
     fn close(&mut self, object: &'a Node, standard: &[&str]) {
-        let mut sorted = SortedMap::new();
+        let mut sorted = BTreeMap::new();
         sorted
             .extend(object.members().iter().map(|it| (&*it.0, &it.1)).filter(|it| !standard.contains(&it.0)));
         for (key, value) in sorted {

@@ -2,8 +2,6 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use ottla_lean::LeanSort;
-
 use super::{heap, logical::Logical};
 use crate::json::node::Node;
 
@@ -144,7 +142,7 @@ impl Type {
 impl Names {
     pub fn new(list: Vec<String>) -> Self {
         let mut sorted: Vec<_> = (0..list.len()).collect();
-        sorted.lean_sort_by_key(|&it| &list[it]);
+        sorted.sort_by_key(|&it| &list[it]);
         let mut hasher = DefaultHasher::new();
         sorted.iter().for_each(|&it| list[it].hash(&mut hasher));
         Self { list: list.into(), set_hash: hasher.finish(), sorted }

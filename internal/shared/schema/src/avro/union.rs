@@ -2,8 +2,6 @@
 //!
 //! The decoder adds a tag only if the encoder would not choose the same branch for the plain value.
 
-use ottla_lean::LeanSort;
-
 use super::{
     logical::Logical,
     schema::{Schema, Type, split_name},
@@ -65,7 +63,7 @@ pub(super) fn attempts<'a>(schema: &Schema, branches: &[Type], value: &'a Node) 
             attempts.extend(short.map(|(index, _)| Attempt { rank: Rank::ShortTag, index, value }));
         }
     }
-    attempts.lean_sort_by_key(|it| (it.rank, it.index));
+    attempts.sort_by_key(|it| (it.rank, it.index));
     attempts
 }
 

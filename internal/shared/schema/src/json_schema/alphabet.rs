@@ -2,9 +2,11 @@
 //!
 //! So one character stands for all those beyond ASCII that a pattern treats alike, in the pattern and in the text.
 
-use std::{borrow::Cow, collections::HashMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeSet, HashMap},
+};
 
-use ottla_lean::SortedSet;
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 /// A pattern with more different classes keeps its characters.
@@ -17,7 +19,7 @@ pub(super) struct Alphabet(Vec<(char, char)>);
 impl Alphabet {
     /// Also returns the pattern for translated texts.
     pub fn of(pattern: Hir) -> (Self, Hir) {
-        let mut sets = SortedSet::new();
+        let mut sets = BTreeSet::new();
         collect_sets(&pattern, &mut sets);
         if sets.is_empty() || sets.len() > SETS_MAX {
             return (Self::default(), pattern);
@@ -25,7 +27,7 @@ impl Alphabet {
         let edges =
             sets.iter().flatten().flat_map(|it| [Some(it.start()), (it.end()..=char::MAX).nth(1)]).flatten();
         let (mut ranges, mut firsts) = (Vec::new(), HashMap::new());
-        for start in SortedSet::from_iter(edges.filter(|it| !it.is_ascii()).chain(['\u{80}'])) {
+        for start in BTreeSet::from_iter(edges.filter(|it| !it.is_ascii()).chain(['\u{80}'])) {
             let has = |set: &Vec<ClassUnicodeRange>| {
                 set.get(set.partition_point(|it| it.end() < start)).is_some_and(|it| it.start() <= start)
             };
@@ -50,7 +52,7 @@ impl Alphabet {
 }
 
 /// The classes and the literal characters that reach beyond ASCII.
-fn collect_sets(pattern: &Hir, sets: &mut SortedSet<Vec<ClassUnicodeRange>>) {
+fn collect_sets(pattern: &Hir, sets: &mut BTreeSet<Vec<ClassUnicodeRange>>) {
     match pattern.kind() {
         HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => sets.extend([class.ranges().to_vec()]),
         HirKind::Literal(literal) => {

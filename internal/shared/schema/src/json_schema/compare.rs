@@ -11,11 +11,9 @@
 mod caution;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     mem, ptr,
 };
-
-use ottla_lean::SortedMap;
 
 use super::node::{
     ALL, ANYTHING, ARRAY, Choice, Count, Graph, INTEGER, Id, NOTHING, NUMBER, Node, OBJECT, STRING, Types,
@@ -550,7 +548,7 @@ impl<'a> Side<'a> {
         &self.graph.patterns[pattern].source
     }
 
-    fn patterns(self, node: &Node, steps: &mut Steps) -> Result<SortedMap<&'a str, Id>, TooCostly> {
+    fn patterns(self, node: &Node, steps: &mut Steps) -> Result<BTreeMap<&'a str, Id>, TooCostly> {
         let pairs = node.pattern_properties.iter().map(|&(pattern, id)| (self.source(pattern), id));
         pairs.map(|it| steps.take(1 + it.0.len() as u64 / 256).map(|()| it)).collect()
     }

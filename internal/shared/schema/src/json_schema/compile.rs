@@ -1,8 +1,11 @@
 //! Checks the keywords of a schema and builds its graph. Definitions that nothing refers to are not read.
 
-use std::{cmp::Ordering, collections::HashMap, ptr, slice};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeSet, HashMap},
+    ptr, slice,
+};
 
-use ottla_lean::SortedSet;
 use serde_json::{Map, Value};
 
 use super::{
@@ -314,7 +317,7 @@ fn string(value: &Value) -> Result<&str, &'static str> {
     value.as_str().ok_or("expected a string")
 }
 
-fn names(value: &Value) -> Result<SortedSet<String>, &'static str> {
+fn names(value: &Value) -> Result<BTreeSet<String>, &'static str> {
     array(value)?.iter().map(|it| string(it).map(String::from)).collect()
 }
 

@@ -18,7 +18,8 @@ mod resources;
 mod validate;
 mod warnings;
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use serde_json::{Value, value::RawValue};
 
 use self::compare::Policy;
@@ -229,7 +230,7 @@ fn sorted(text: &str, literal: fn(&str) -> String) -> serde_json::Result<String>
     let mut parts = Vec::new();
     Ok(match text.bytes().next() {
         Some(b'{') => {
-            for (key, value) in serde_json::from_str::<SortedMap<String, &RawValue>>(text)? {
+            for (key, value) in serde_json::from_str::<BTreeMap<String, &RawValue>>(text)? {
                 parts.push(format!("{}:{}", Value::from(key), sorted(value.get(), literal)?));
             }
             format!("{{{}}}", parts.join(","))

@@ -1,8 +1,10 @@
 //! The compiled form of a schema. It is the same for all drafts.
 
-use std::{cmp::Ordering, collections::HashMap};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet, HashMap},
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use serde_json::{Number, Value};
 
 use super::{formats::StringFormat, instance::Instance, pattern::Pattern};
@@ -42,7 +44,7 @@ pub(super) struct Graph {
     /// The nodes with a `format` that we can check.
     pub formats: HashMap<Id, &'static StringFormat>,
     /// By name, then by resource. `$recursiveAnchor` has the empty name.
-    pub dynamic_anchors: HashMap<String, SortedMap<usize, Id>>,
+    pub dynamic_anchors: HashMap<String, BTreeMap<usize, Id>>,
     /// Whether validation must track which properties and items it has evaluated.
     pub has_unevaluated: bool,
     pub warnings: Vec<String>,
@@ -53,7 +55,7 @@ pub(super) struct Node {
     pub resource: usize,
     pub types: Types,
     /// `enum` and `const`, as [`identity`] spells them.
-    pub values: Option<SortedSet<String>>,
+    pub values: Option<BTreeSet<String>>,
     pub has_default: bool,
 
     pub bounds: Vec<Bound>,
@@ -72,12 +74,12 @@ pub(super) struct Node {
     pub contains_evaluates: bool,
 
     pub property_count: Count,
-    pub properties: SortedMap<String, Id>,
+    pub properties: BTreeMap<String, Id>,
     pub pattern_properties: Vec<(usize, Id)>,
     pub other_properties: Option<Id>,
     pub unevaluated_properties: Option<Id>,
     pub property_names: Id,
-    pub required: SortedSet<String>,
+    pub required: BTreeSet<String>,
     /// The schema that an object must also match if it has the property.
     pub dependencies: Vec<(String, Id)>,
 

@@ -2,9 +2,7 @@
 //!
 //! Errors name fields and limits, but never quote values, because they go to the log.
 
-use std::collections::HashSet;
-
-use ottla_lean::SortedSet;
+use std::collections::{BTreeSet, HashSet};
 
 use super::instance::{Instance, Member};
 use super::node::{ANYTHING, Choice, Count, Graph, Id, Node, identity, is_multiple, type_names, type_of};
@@ -32,7 +30,7 @@ pub(super) fn record(
 }
 
 /// The positions of a value's properties or items that a schema has evaluated.
-type Evaluated = SortedSet<usize>;
+type Evaluated = BTreeSet<usize>;
 type Checked<T = ()> = Result<T, Mismatch>;
 
 struct Validator<'a> {

@@ -1,9 +1,8 @@
 //! Checks the rules of Protobuf that go beyond syntax, and completes a descriptor as `protoc` would: with full type
 //! names, the kind of each named type, and JSON names.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
-use ottla_lean::SortedMap;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
     field_descriptor_proto::{Label, Type},
@@ -176,7 +175,7 @@ fn numbers(
     has_aliases: bool,
 ) -> Checked {
     let reserved: HashSet<_> = reserved.iter().map(String::as_str).collect();
-    let mut used = SortedMap::new();
+    let mut used = BTreeMap::new();
     for (number, name) in members {
         if reserved.contains(name) {
             return Err(format!("{scope}.{name}: the name is reserved").into());

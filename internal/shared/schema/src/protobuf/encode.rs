@@ -1,10 +1,9 @@
 //! Turns JSON into a Protobuf message. It accepts the decoder's output and Protobuf's JSON mapping.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use num_bigint::BigInt;
-use ottla_lean::SortedMap;
 use prost::Message as _;
 use prost_types::{Duration, Timestamp, field_descriptor_proto::Type};
 
@@ -77,7 +76,7 @@ impl Encoder<'_> {
         ignored: Option<&str>,
         depth: usize,
     ) -> Result<Vec<u8>, Mismatch> {
-        let (mut given, mut oneofs, mut out) = (SortedMap::new(), HashMap::new(), Vec::new());
+        let (mut given, mut oneofs, mut out) = (BTreeMap::new(), HashMap::new(), Vec::new());
         for (name, json) in members(json)?.iter().filter(|it| Some(it.0.as_str()) != ignored) {
             let refuse = |why: String| Err(Mismatch::from(why).within(name));
             let Some(field) =

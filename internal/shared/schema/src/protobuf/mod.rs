@@ -18,12 +18,11 @@ mod validate;
 mod well_known;
 mod wire;
 
-use std::slice;
+use std::{collections::BTreeMap, slice};
 
 pub(crate) use definition::Definition;
 pub use indexes::ProtobufChoice;
 use indexes::Reading;
-use ottla_lean::SortedMap;
 use prost_types::field_descriptor_proto::Type;
 pub(crate) use schema::Schema;
 use schema::{Field, Kind, Message, Named};
@@ -115,7 +114,7 @@ impl Decoder<'_> {
     /// Sorts by the text of the keys, since writers use any order. Of equal keys, the last counts.
     fn map(&mut self, key: &Field, value: &Field, found: &[Entry<'_>], depth: usize) -> Result<(), Invalid> {
         let Kind::Scalar(key_type) = key.kind else { return Err("the key of a map is not a scalar".into()) };
-        let mut pairs = SortedMap::new();
+        let mut pairs = BTreeMap::new();
         for pair in found.chunks(1) {
             let entries = Entries::read(pair, &mut self.budget)?;
             let text = if key_type == Type::String {

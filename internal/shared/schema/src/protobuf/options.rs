@@ -5,7 +5,6 @@
 
 use std::{iter, slice};
 
-use ottla_lean::LeanSort;
 use prost_types::{UninterpretedOption, field_descriptor_proto::Type, uninterpreted_option::NamePart};
 
 use super::{
@@ -269,7 +268,7 @@ impl Options<'_> {
             }
         }
         if self.schema.map(field).is_some() {
-            values.lean_sort();
+            values.sort();
         }
         Ok(values)
     }

@@ -3,11 +3,10 @@
 //! Registries store the hash of the canonical style, so its output must never change.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     slice,
 };
 
-use ottla_lean::{LeanSort, SortedMap};
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, ServiceDescriptorProto,
     UninterpretedOption,
@@ -112,9 +111,9 @@ impl Printer<'_> {
         let mut nested = self.nested(&message.nested_type, &message.field, &message.extension);
         let mut fields: Vec<_> = message.field.iter().collect();
         if self.style != Style::Original && fields.iter().all(|it| it.r#type() != Type::Group) {
-            fields.lean_sort_by_key(|it| it.number());
+            fields.sort_by_key(|it| it.number());
         }
-        let mut oneofs = SortedMap::<_, Vec<_>>::new();
+        let mut oneofs = BTreeMap::<_, Vec<_>>::new();
         fields.iter().for_each(|&it| oneofs.entry(oneof_index(it)).or_default().push(it));
         for field in fields {
             let Some(index) = oneof_index(field) else {
@@ -238,7 +237,7 @@ impl Printer<'_> {
         if self.style != Style::Original
             && let [_, others @ ..] = &mut values[..]
         {
-            others.lean_sort_by_key(|it| it.number());
+            others.sort_by_key(|it| it.number());
         }
         for value in values {
             let options = self.brackets(Vec::new(), OptionTarget::EnumValue, written!(value))?;
@@ -309,7 +308,7 @@ impl Printer<'_> {
     /// Prints lines whose order has no meaning.
     fn lines(&mut self, mut lines: Vec<String>) -> Printed {
         if self.style != Style::Original {
-            lines.lean_sort();
+            lines.sort();
         }
         lines.iter().try_for_each(|it| self.line(it))
     }

@@ -6,7 +6,6 @@
 use std::{collections::HashMap, iter, ops::Range};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ottla_lean::LeanSort;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
     field_descriptor_proto::{Label, Type},
@@ -278,11 +277,11 @@ impl Schema {
             }
             let mut extension_ranges: Vec<_> =
                 message.extension_range.iter().map(|it| it.start()..it.end()).collect();
-            extension_ranges.lean_sort_by_key(|it| it.start);
+            extension_ranges.sort_by_key(|it| it.start);
             let mut by_number: Vec<_> = (0..fields.len()).collect();
             let mut by_name = by_number.clone();
-            by_number.lean_sort_by_key(|&it| fields[it].number);
-            by_name.lean_sort_by_key(|&it| &fields[it].name);
+            by_number.sort_by_key(|&it| fields[it].number);
+            by_name.sort_by_key(|&it| &fields[it].name);
             let all_nested = message.nested_type.iter().map(|it| full_name(&name, it.name()));
             let message = Message {
                 required_count: fields.iter().filter(|it| it.is_required).count(),

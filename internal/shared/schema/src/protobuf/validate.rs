@@ -1,6 +1,7 @@
 //! Checks a record in one pass. Unknown fields and enum numbers pass, because Protobuf's readers accept them.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use prost_types::field_descriptor_proto::Type;
 
 use super::{
@@ -37,7 +38,7 @@ struct Validator<'a> {
 
 impl Validator<'_> {
     fn message(&mut self, message: &Message, bytes: &[u8], depth: usize) -> Result<(), Mismatch> {
-        let (mut input, depth, mut required) = (Input(bytes), deeper(depth)?, SortedSet::new());
+        let (mut input, depth, mut required) = (Input(bytes), deeper(depth)?, BTreeSet::new());
         while let Some(tag) = input.0.first() {
             let (number, value) = next_field(&mut input, self.budget)?;
             let Some(field) = message.numbered(number) else {

@@ -18,7 +18,6 @@ use std::{
     ops::Bound,
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::{
     BatchHeader, LogId, Offset, ProducerEpoch, ProducerId, ProducerInstance, Sequence, TimestampMs,
 };
@@ -164,7 +163,7 @@ impl Producers {
     ) {
         self.pinned.extend(pinned);
         let mut entries: Vec<_> = entries.into_iter().collect();
-        entries.lean_sort_by_key(|(_, entry)| entry.last_timestamp);
+        entries.sort_by_key(|(_, entry)| entry.last_timestamp);
         for (log, entry) in entries {
             let mut producer = Producer::new(entry.producer_epoch);
             producer.last_timestamp = entry.last_timestamp;

@@ -6,9 +6,8 @@
 //! Each storage has a table, whose entries expire. On a single broker each open transaction has one too, which lasts until the
 //! transaction ends.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LogId, ProducerId, ProducerInstance, Sequence};
 use tokio::time::Instant;
 
@@ -33,7 +32,7 @@ impl Sender {
 
 /// The first refused batch of each producer in each log.
 #[derive(Debug, Default)]
-pub struct Refusals(SortedMap<(LogId, ProducerId), Refusal>);
+pub struct Refusals(BTreeMap<(LogId, ProducerId), Refusal>);
 
 #[derive(Debug)]
 struct Refusal {

@@ -24,13 +24,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_budget::BucketPlan;
-use ottla_lean::task::{JoinHandle, block_thread_on, spawn_on};
+use ottla_budget::{BucketPlan, block_thread_on};
 use ottla_storage::{BoxFuture, BucketCall, BucketCalls, Creation, ObjectError, Objects};
 use thiserror::Error;
 use tokio::{
     runtime::{Builder, Handle},
     sync::{Notify, oneshot},
+    task::JoinHandle,
     time::{sleep, timeout},
 };
 
@@ -307,7 +307,7 @@ impl Bucket {
     /// Runs a task on the bucket's thread.
     pub(crate) fn run_until_cancelled(&self, task: BoxFuture<()>) {
         let cancellation = self.cancellation.clone();
-        spawn_on(&self.shared.runtime, async move {
+        self.shared.runtime.spawn(async move {
             tokio::select! {
                 () = cancellation.wait_until(Cancellation::has_happened) => {}
                 () = task => {}
@@ -368,7 +368,7 @@ impl Bucket {
 
     fn spawn<T: Send + 'static>(&self, call: BoxFuture<Result<T, BucketError>>) -> Pending<T> {
         let (cancellation, limit) = (self.cancellation.clone(), self.time_limit);
-        let task = spawn_on(&self.shared.runtime, async move {
+        let task = self.shared.runtime.spawn(async move {
             tokio::select! {
                 biased;
                 () = cancellation.wait_until(Cancellation::has_happened) => Err(BucketError::Unavailable("the request was cancelled".into())),

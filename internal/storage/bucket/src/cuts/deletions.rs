@@ -3,7 +3,6 @@
 use std::{cmp::Reverse, collections::HashSet, fmt::Write};
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_records::TimestampMs;
 pub use ottla_storage_local::catalog::DeletedTopic;
 
@@ -38,7 +37,7 @@ pub fn deleted_topics(bucket: &Bucket) -> Result<Vec<DeletedTopic>, BucketError>
             Err(error) => return Err(error),
         }
     }
-    topics.lean_sort_by_key(|topic| Reverse(topic.time));
+    topics.sort_by_key(|topic| Reverse(topic.time));
     // After a crash or a restore, a broker lists a deletion again.
     let mut seen = HashSet::new();
     topics.retain(|topic| topic.time >= oldest && seen.insert(topic.id));

@@ -15,9 +15,8 @@ mod packer;
 mod pass;
 mod repack;
 
-use std::{io, sync::Arc};
+use std::{collections::BTreeMap, io, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{BucketCall, Clock};
 use ottla_storage_files::segment::Part;
@@ -75,7 +74,7 @@ pub struct PreparedBase {
     pub number: u64,
     /// The content of a checkpoint file.
     pub checkpoint: Vec<u8>,
-    ends: SortedMap<LogId, Offset>,
+    ends: BTreeMap<LogId, Offset>,
     _tails: TailHold,
 }
 

@@ -1,9 +1,8 @@
 //! Uploads small pieces again. Joining them bounds the rows of a file, and moving them out of a partly used object erases
 //! the deleted records there.
 
-use std::{io, mem};
+use std::{collections::BTreeMap, io, mem};
 
-use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use ottla_storage::DiskFile;
 use ottla_storage_local::{
@@ -30,7 +29,7 @@ pub(super) fn due_objects(catalog: &Catalog, now: TimestampMs) -> io::Result<Vec
 
 /// Moves the pieces of due objects. Those of one file end up together, and so expire together.
 pub(super) fn repack(packer: &mut Packer<'_>, files: &Files, now: TimestampMs) -> Result<(), PiecesError> {
-    let (mut objects, mut affected) = (Vec::new(), SortedMap::new());
+    let (mut objects, mut affected) = (Vec::new(), BTreeMap::new());
     for object in due_objects(packer.catalog, now)? {
         if affected.len() < FILES_MAX {
             affected.extend(packer.catalog.files_in(object)?.into_iter().map(|file| (file.id, file)));

@@ -1,8 +1,11 @@
 //! Verifies the backup in a bucket, while a broker may be using it. Nothing here writes to the bucket.
 
-use std::{collections::HashSet, fmt, fs, path::Path};
+use std::{
+    collections::{BTreeMap, HashSet},
+    fmt, fs,
+    path::Path,
+};
 
-use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use ottla_storage::{TopicState, gaps::StoredGaps};
 use ottla_storage_files::data_dir::UNFINISHED_STATE;
@@ -73,7 +76,7 @@ struct BucketCheck<'a> {
     report: &'a mut dyn FnMut(&str),
     checked: Checked,
     /// The data objects, each with the newest base that needs it.
-    objects: SortedMap<ObjectId, &'a Base>,
+    objects: BTreeMap<ObjectId, &'a Base>,
     /// Many bases can have the same problem.
     reported: HashSet<String>,
 }

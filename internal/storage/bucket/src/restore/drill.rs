@@ -4,7 +4,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use ottla_lean::{LeanSort, task::block_thread_on};
+use ottla_budget::block_thread_on;
 use ottla_records::{BatchHeader, Offset, TimestampMs};
 use ottla_storage::{Log, LogSettings, ReadRequest, Storage, TopicState};
 use ottla_storage_local::{Environment, LocalStorage, Options, StateDb};
@@ -54,7 +54,7 @@ pub fn open_drill(
     let (run, moment) = Restore::begin((&environment, options), dir, bucket, restore)?;
     let mut rows = StateDb::read_topics(&run.directory.state_file())?;
     rows.retain(|topic| topic.state == TopicState::Live);
-    rows.lean_sort_by(|one, other| one.name.cmp(&other.name));
+    rows.sort_by(|one, other| one.name.cmp(&other.name));
     AdoptingDb::of_copy(run.directory.state_file())?.forget_users_and_limits()?;
     let claim = moment.chain.last().id.claim;
     let newer = newer::evidence(bucket, moment.chain.last(), None);

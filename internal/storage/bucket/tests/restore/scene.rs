@@ -1,8 +1,9 @@
 //! Data of every kind, and what clients can see of it. The fixture has the same data, so [`fill`] must not change.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use ottla_conformance as conformance;
-use ottla_lean::SortedMap;
 use ottla_records::{
     BatchBuilder, BatchHeader, LogId, Marker, NewRecord, Offset, Outcome, ProducerId, ProducerInstance,
     Sequence, TimestampMs,
@@ -17,7 +18,7 @@ pub const TRANSACTIONAL: LogId = LogId(2);
 const PURGED: LogId = LogId(3);
 pub const TIME: TimestampMs = TimestampMs(1_760_000_000_000);
 
-pub type Seen = SortedMap<LogId, SeenLog>;
+pub type Seen = BTreeMap<LogId, SeenLog>;
 
 #[derive(Debug, Eq, PartialEq)]
 pub struct SeenLog {

@@ -5,9 +5,11 @@
 pub(crate) mod spread;
 pub(crate) mod targets;
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_storage::{Random, SHARDS, SeededRandom, Shard};
 
 /// The node for each shard. Each node gets the same number of shards, give or take one.
@@ -41,7 +43,7 @@ pub(crate) fn log_shards<'a>(
     first: u64,
     seed: u64,
 ) -> impl Iterator<Item = usize> + use<'a> {
-    let (mut nodes, random) = (SortedMap::<_, (u32, BinaryHeap<_>)>::new(), SeededRandom::new(seed ^ first));
+    let (mut nodes, random) = (BTreeMap::<_, (u32, BinaryHeap<_>)>::new(), SeededRandom::new(seed ^ first));
     for (shard, count) in partitions.iter().enumerate() {
         let (total, shards) = nodes.entry(owners.get(shard)).or_default();
         *total += count;
@@ -50,7 +52,7 @@ pub(crate) fn log_shards<'a>(
     let mut nodes = Vec::from_iter(nodes.into_values());
     let count = nodes.len();
     nodes.rotate_left((first % count as u64) as usize);
-    nodes.lean_sort_by_key(|(total, _)| *total);
+    nodes.sort_by_key(|(total, _)| *total);
     (0..count).cycle().map_while(move |node| {
         let mut emptiest = nodes[node].1.peek_mut()?;
         let Reverse((key, _, shard)) = &mut *emptiest;

@@ -5,8 +5,6 @@
 
 use std::cmp::Reverse;
 
-use ottla_lean::LeanSort;
-
 /// A step must gain at least this fraction of the load that it moves, except for a swap that evens out partitions.
 const GAIN_FRACTION: u64 = 32;
 
@@ -61,7 +59,7 @@ impl<'a> Spread<'a> {
                 None => free.push(shard),
             }
         }
-        free.lean_sort_by_key(|shard| Reverse((loads[*shard].traffic, loads[*shard].partitions)));
+        free.sort_by_key(|shard| Reverse((loads[*shard].traffic, loads[*shard].partitions)));
         let traffic_goal = goal(spread.plain_bound());
         for shard in free {
             let (load, [traffic, partitions, shards]) = (loads[shard], &spread.totals);
@@ -142,7 +140,7 @@ impl<'a> Spread<'a> {
         // A broker that finds no step waits until the others are done.
         let (mut is_stuck, mut has_moved) = (vec![false; brokers.len()], false);
         loop {
-            brokers.lean_sort_by_key(|broker| (self.total(measure, *broker), *broker));
+            brokers.sort_by_key(|broker| (self.total(measure, *broker), *broker));
             let Some(&from) = brokers.iter().rfind(|it| !is_stuck[**it] && self.total(measure, **it) > goal)
             else {
                 if !std::mem::take(&mut has_moved) {
@@ -253,7 +251,7 @@ impl<'a> Spread<'a> {
         let others = self.loads.iter().enumerate().filter(|(_, it)| !it.is_pinned && it.traffic > 0);
         let mut busy =
             Vec::from_iter(others.map(|(shard, it)| (it.traffic, Some(shard))).chain([(pinned, None)]));
-        busy.lean_sort_by_key(|(traffic, _)| Reverse(*traffic));
+        busy.sort_by_key(|(traffic, _)| Reverse(*traffic));
         busy
     }
 
@@ -295,7 +293,7 @@ impl<'a> Spread<'a> {
             busy.iter().zip(bins).filter_map(|((_, shard), bin)| Some((shard.or(pinned)?, bin))),
         );
         large.retain(|(shard, _)| Some(*shard) == pinned || !is_small(&self.loads[*shard]));
-        large.lean_sort_by_key(|(shard, _)| Some(*shard) != pinned);
+        large.sort_by_key(|(shard, _)| Some(*shard) != pinned);
         let (mut broker_of, mut unused) = (vec![None; brokers], Vec::from_iter((0..brokers).map(Some)));
         for &(shard, bin) in &large {
             broker_of[bin] = broker_of[bin].or_else(|| unused[self.owners[shard]].take());

@@ -17,9 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use ottla_budget::{Budget, LONG_WAIT, Reservation, report_long_wait};
-use ottla_lean::{Erased, boxed};
 use ottla_records::crc::crc32c_append;
 use ottla_storage::{
     BucketCall, BucketCalls, Counter,
@@ -99,9 +97,6 @@ struct FailedCalls {
     bytes: usize,
     error: Arc<str>,
 }
-
-/// A request to the bucket. The type of its result is erased.
-type Request<'a> = BoxFuture<'a, Result<Erased, ObjectError>>;
 
 impl Bucket {
     pub(crate) fn new(objects: Arc<dyn Objects>, loading_bytes: usize) -> Self {
@@ -341,29 +336,17 @@ impl Bucket {
     }
 
     /// Makes up to this many attempts of a call that moves about this many bytes.
-    pub(crate) async fn call<T: Send + Sync + 'static, F: Future<Output = Result<T, ObjectError>> + Send>(
+    pub(crate) async fn call<T: Send, F: Future<Output = Result<T, ObjectError>> + Send>(
         &self,
         kind: BucketCall,
         bytes: usize,
         attempts: usize,
         request: impl Fn() -> F + Sync,
     ) -> Result<T, ObjectError> {
-        let request = || -> Request<'_> { Box::pin(async { request().await.map(Erased::new) }) };
-        self.call_erased(kind, bytes, attempts, &request).await.map(Erased::take)
-    }
-
-    #[boxed]
-    async fn call_erased<'a>(
-        &'a self,
-        kind: BucketCall,
-        bytes: usize,
-        attempts: usize,
-        request: &(dyn Fn() -> Request<'a> + Sync),
-    ) -> Result<Erased, ObjectError> {
         let (began, mut patience) = (Instant::now(), first_patience(bytes));
         let (mut pause, mut left) = (FIRST_PAUSE, attempts);
         loop {
-            let mut attempt = pin!(self.attempt(kind, bytes, request));
+            let mut attempt = pin!(self.attempt(kind, bytes, &request));
             let mut outcome = timeout(SUSPICIOUS, &mut attempt).await;
             if outcome.is_err() {
                 self.doubts.notify_one();
@@ -400,12 +383,12 @@ impl Bucket {
     }
 
     /// Sends a request. While it is late, sends others beside it, one at a time.
-    async fn attempt<'a>(
+    async fn attempt<T, F: Future<Output = Result<T, ObjectError>>>(
         &self,
         kind: BucketCall,
         bytes: usize,
-        request: &(dyn Fn() -> Request<'a> + Sync),
-    ) -> Result<Erased, ObjectError> {
+        request: &impl Fn() -> F,
+    ) -> Result<T, ObjectError> {
         let class = size_class(bytes);
         let send = async || {
             self.calls.lock()[kind as usize].requests += 1;

@@ -10,12 +10,11 @@
 //! fill more than a third before a merge reads them. Young live blocks keep up to three quarters.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
 use ottla_storage::read_ahead::ANNOUNCED_KEPT_FOR;
 use tokio::time::Instant;
 
@@ -29,12 +28,12 @@ const YOUNG_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Blocks {
-    by_location: SortedMap<(ObjectId, usize), Arc<Block>>,
+    by_location: BTreeMap<(ObjectId, usize), Arc<Block>>,
     live: VecDeque<Live>,
     /// The memory of all blocks that were ever live.
     live_total: u64,
-    awaited: SortedMap<u64, Awaited>,
-    spare: SortedMap<u64, Arc<Block>>,
+    awaited: BTreeMap<u64, Awaited>,
+    spare: BTreeMap<u64, Arc<Block>>,
     uses: u64,
     live_bytes: usize,
     awaited_bytes: usize,

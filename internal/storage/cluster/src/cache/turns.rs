@@ -8,9 +8,8 @@
 //! The cache does not know which reads belong to one consumer. It counts their attempts instead: a waiting read makes one in each
 //! fetch. So a consumer that fetches often gets the windows first, and one that pauses falls *behind*.
 
-use std::{cmp::Reverse, ops::Range, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_storage::read_ahead::ANNOUNCED_WAIT_MAX;
 use tokio::time::Instant;
 
@@ -29,7 +28,7 @@ const ROUND_ATTEMPTS: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     /// By the start of the window.
-    waiters: SortedMap<(ObjectId, usize), Waiter>,
+    waiters: BTreeMap<(ObjectId, usize), Waiter>,
     arrivals: u64,
     /// The start of the latest round that a waiting read has completed.
     behind_before: Option<Instant>,

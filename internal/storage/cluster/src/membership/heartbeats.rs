@@ -3,13 +3,13 @@
 //! A wrong verdict costs a short stall and never data, because the database decides who may write.
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     future::pending,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
 use ottla_storage::{ClusterView, Leader, Versions, conditions::Case};
 use tokio::{
     sync::watch,
@@ -75,7 +75,7 @@ async fn watch_others(
 ) -> Result<Infallible, Lost> {
     let (born, mut quickest) = (Instant::now(), GIVE_UP_AFTER);
     // The last heartbeat of each other broker, and for how long this one has watched it stand still.
-    let mut silences: SortedMap<IncarnationId, (i64, Duration)> = SortedMap::new();
+    let mut silences: BTreeMap<IncarnationId, (i64, Duration)> = BTreeMap::new();
     loop {
         let began = Instant::now();
         let too_slow = |_| Lost(format!("the database has not answered for {GIVE_UP_AFTER:?}").into());

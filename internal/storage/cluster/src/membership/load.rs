@@ -4,11 +4,10 @@
 //! Rows have copies of the directories, so a missing object does not hinder a load. But versions up to 0.3.0 stored no long
 //! copies. If such an object is unreadable, the broker *withholds* the logs that may be in it: it could use their offsets twice.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use ottla_budget::as_own_holder;
-use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::{Shard, conditions::Case};
 use tokio::time::sleep;
@@ -34,7 +33,7 @@ const WITHHELD: &str = "damage";
 
 /// The logs and objects of some shards.
 pub(super) struct FoundShards {
-    pub(super) logs: SortedMap<LogId, FoundLog>,
+    pub(super) logs: BTreeMap<LogId, FoundLog>,
     /// The rows without their directories.
     objects: Vec<ObjectRow>,
     /// The shards for which the bucket has answered, and its error for the others.
@@ -104,7 +103,7 @@ pub(super) async fn read(
     incarnation: &Incarnation,
     shards: ShardSet,
 ) -> Result<FoundShards, Lost> {
-    let (mut logs, mut after) = (SortedMap::new(), LogId(0));
+    let (mut logs, mut after) = (BTreeMap::new(), LogId(0));
     while let rows @ [.., last] = &incarnation.meta.logs(shards, after).await?[..] {
         after = last.id;
         for row in rows {
@@ -155,7 +154,7 @@ async fn directory(
 /// Marks the logs that may have runs in an object whose directory is unreadable.
 async fn withhold_logs(
     incarnation: &Incarnation,
-    logs: &mut SortedMap<LogId, FoundLog>,
+    logs: &mut BTreeMap<LogId, FoundLog>,
     row: &ObjectRow,
     why: Arc<str>,
 ) -> Result<(), Lost> {
@@ -172,7 +171,7 @@ async fn withhold_logs(
 }
 
 /// Gives the runs and notes of an object to their logs. Those of other shards and of deleted logs are left out.
-fn distribute(logs: &mut SortedMap<LogId, FoundLog>, row: &ObjectRow, directory: Directory) {
+fn distribute(logs: &mut BTreeMap<LogId, FoundLog>, row: &ObjectRow, directory: Directory) {
     // Without its shard's bit, all runs of a log in this object were merged.
     let is_needed = |log: LogId| row.shards.has_log(log);
     for (log, run) in directory.runs.into_iter().filter(|(log, _)| is_needed(*log)) {

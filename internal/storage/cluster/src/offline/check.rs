@@ -2,10 +2,14 @@
 //!
 //! It only reads, and works while brokers run. A log that changes meanwhile is checked again.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::{SortedMap, SortedSet, boxed};
 use ottla_records::{Batches, LogId, Offset, crc::crc32c};
 use ottla_storage::{BUCKET_TOKEN_KEY, Shard};
 use tokio::time::timeout;
@@ -41,7 +45,7 @@ pub struct CheckReport {
     /// The length of the batches in both.
     pub bytes: u64,
     /// The first problem of each log that has one.
-    pub problems: SortedMap<LogId, String>,
+    pub problems: BTreeMap<LogId, String>,
 }
 
 /// Something that is wrong with a log.
@@ -76,28 +80,27 @@ pub(crate) struct DamagedLog {
 }
 
 /// The counts of a check, and the damaged logs.
-pub(crate) type Findings = (CheckReport, SortedMap<LogId, DamagedLog>);
+pub(crate) type Findings = (CheckReport, BTreeMap<LogId, DamagedLog>);
 
 pub(crate) struct Checker<'a> {
     pub(crate) meta: &'a dyn Meta,
     pub(crate) objects: &'a dyn Objects,
     pub(crate) reads_records: bool,
     /// If set, other objects count as intact, and are not downloaded.
-    pub(crate) only: Option<&'a SortedSet<ObjectId>>,
+    pub(crate) only: Option<&'a BTreeSet<ObjectId>>,
 }
 
 /// The findings about the objects that are no segments.
 #[derive(Default)]
 struct CheckedObjects {
-    runs: SortedMap<LogId, Vec<Placed>>,
+    runs: BTreeMap<LogId, Vec<Placed>>,
     /// The faults of runs, by object and position.
-    faults: SortedMap<(ObjectId, u32), (Fault, Arc<str>)>,
+    faults: BTreeMap<(ObjectId, u32), (Fault, Arc<str>)>,
     /// The objects without a readable directory, each with the last log that it may have.
     unreadable: Vec<(ObjectRow, Option<LogId>, Arc<str>)>,
 }
 
 /// Checks a cluster. With `reads_records`, it downloads all batches and checks their CRCs; otherwise only the directories.
-#[boxed(?Send)]
 pub async fn check(
     database: &dyn Database,
     objects: &dyn Objects,
@@ -132,7 +135,6 @@ impl Checker<'_> {
         Ok((report, damaged))
     }
 
-    #[boxed(?Send)]
     pub(crate) async fn check(&self, shards: ShardSet) -> Result<Findings, JoinError> {
         let (mut report, mut objects) = (CheckReport::default(), CheckedObjects::default());
         let mut after = ObjectId::default();
@@ -144,7 +146,7 @@ impl Checker<'_> {
                 self.check_object(row, &mut objects).await?;
             }
         }
-        let (mut damaged, mut after) = (SortedMap::new(), LogId(0));
+        let (mut damaged, mut after) = (BTreeMap::new(), LogId(0));
         while let rows @ [.., last] = &self.meta.logs(shards, after).await?[..] {
             after = last.id;
             for row in rows {

@@ -14,14 +14,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::{
-    boxed,
-    task::{JoinHandle, spawn},
-};
 use ottla_records::{
     BatchHeader, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerInstance, TimestampMs, TopicId,
 };
 use ottla_storage::{OpenTransactions, ProducerEntry, Random, StateStoreError};
+use tokio::task::JoinHandle;
 
 use crate::{
     bucket::Bucket,
@@ -152,7 +149,6 @@ impl Import {
     }
 
     /// Appends an intact batch. A batch that `is_committed` needs no marker.
-    #[boxed]
     pub async fn append(
         &mut self,
         log: &mut ImportedLog,
@@ -170,7 +166,6 @@ impl Import {
     }
 
     /// Appends a marker.
-    #[boxed]
     pub async fn end_transaction(
         &mut self,
         log: &mut ImportedLog,
@@ -186,7 +181,6 @@ impl Import {
     }
 
     /// Gives a batch the next offsets of a log, and appends it.
-    #[boxed]
     pub async fn append_new(&mut self, log: &mut ImportedLog, mut batch: Vec<u8>) -> Result<(), ImportError> {
         let header = BatchHeader::parse(&batch).map_err(|error| ImportError::Refused(error.to_string()))?;
         // The CRC covers neither field.
@@ -197,7 +191,6 @@ impl Import {
     }
 
     /// Stores the rest of a log that a later run will continue. Without fingerprints, that run begins the log again.
-    #[boxed]
     pub async fn suspend_log(
         &mut self,
         mut log: ImportedLog,
@@ -228,7 +221,6 @@ impl Import {
     }
 
     /// Stores the rest of a log, and the state that its first owner needs.
-    #[boxed]
     pub async fn end_log(&mut self, mut log: ImportedLog) -> Result<(), ImportError> {
         self.write_segment(&mut log).await?;
         self.epoch = self.epoch.max(log.last_epoch());
@@ -292,7 +284,7 @@ impl Import {
         bytes: usize,
         work: impl Future<Output = Result<(), ImportError>> + Send + 'static,
     ) -> Result<(), ImportError> {
-        self.pending.push_back((spawn(work), bytes));
+        self.pending.push_back((tokio::spawn(work), bytes));
         while self.pending.len() > PENDING_MAX
             || self.pending.iter().map(|(_, bytes)| bytes).sum::<usize>() > PENDING_BYTES_MAX
         {

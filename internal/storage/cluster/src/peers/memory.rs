@@ -1,8 +1,7 @@
 //! The memory of waiting calls and replies. All queues share one limit, and the cache gives up what they use.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 
 /// One message at a time may exceed the limits if it has this size. Otherwise a small budget would never pass it.
@@ -20,7 +19,7 @@ pub(super) enum Queue {
 
 /// The bytes in each queue. `None` has the message that exceeds the limits.
 #[derive(Clone, Default)]
-pub(super) struct CallMemory(Arc<Mutex<SortedMap<Option<Queue>, usize>>>);
+pub(super) struct CallMemory(Arc<Mutex<BTreeMap<Option<Queue>, usize>>>);
 
 /// The memory of one message, until this is dropped.
 pub(super) struct CallReservation {

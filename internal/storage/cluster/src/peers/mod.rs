@@ -6,11 +6,17 @@
 mod memory;
 pub(crate) mod message;
 
-use std::{collections::VecDeque, convert::Infallible, future::ready, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    convert::Infallible,
+    future::ready,
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use ottla_lean::SortedMap;
 use ottla_storage::{BoxFuture, PEER_BYTES_MAX, PeerCall, PeerError, PeerService, conditions::Case};
 use parking_lot::Mutex;
 use tokio::{
@@ -47,13 +53,13 @@ pub(crate) struct Peers {
 #[derive(Default)]
 struct PeersState {
     incarnation: Option<Arc<Incarnation>>,
-    services: SortedMap<u8, mpsc::Sender<PeerCall>>,
+    services: BTreeMap<u8, mpsc::Sender<PeerCall>>,
     last_number: u64,
     /// The calls of this broker that wait for answers, with their receivers.
-    pending: SortedMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
+    pending: BTreeMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
     unsent: VecDeque<(IncarnationId, Message, CallReservation)>,
     /// The brokers whose latest calls have timed out.
-    silent: SortedMap<IncarnationId, Outage>,
+    silent: BTreeMap<IncarnationId, Outage>,
 }
 
 /// Forgets a call when its caller stops waiting.
@@ -262,7 +268,7 @@ pub(crate) async fn run(peers: &Peers, cache: &Cache, incarnation: &Incarnation)
 async fn send(peers: &Peers, cache: &Cache, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     loop {
         cache.set_call_bytes(peers.bytes());
-        let (messages, mut parcels) = (peers.state.lock().take_unsent(), SortedMap::new());
+        let (messages, mut parcels) = (peers.state.lock().take_unsent(), BTreeMap::new());
         for (receiver, message, _reservation) in messages {
             message.encode(parcels.entry(receiver).or_default());
         }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ottla_lean::boxed;
 use ottla_storage::StateStoreError;
 use tokio_postgres::Row;
 
@@ -48,7 +47,6 @@ impl Postgres {
     ///
     /// # Errors
     /// If it does not answer.
-    #[boxed]
     pub async fn activity(&self) -> Result<ServerActivity, StateStoreError> {
         let session = self.session()?;
         let unconnected = sql!(

@@ -5,13 +5,12 @@
 //! comes from the backend that the table `peer` lists for its sender.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::atomic::{AtomicBool, AtomicI64, Ordering},
     time::Duration,
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use ottla_lean::SortedMap;
 use ottla_storage::PEER_BYTES_MAX;
 use parking_lot::Mutex;
 use tokio::{
@@ -59,7 +58,7 @@ pub(super) struct Calls {
     pub(super) is_queue_long: AtomicBool,
     tidy_at: Mutex<Instant>,
     /// The node id for each sender and its backend.
-    senders: Mutex<SortedMap<(i64, i32), i32>>,
+    senders: Mutex<BTreeMap<(i64, i32), i32>>,
 }
 
 impl Inbox {
@@ -118,7 +117,7 @@ impl Calls {
     pub(super) async fn send(
         &self,
         session: &Session,
-        parcels: SortedMap<IncarnationId, Vec<u8>>,
+        parcels: BTreeMap<IncarnationId, Vec<u8>>,
     ) -> Result<(), Lost> {
         let (me, number) = (session.incarnation.0, self.next_number.fetch_add(1, Ordering::Relaxed));
         let (mut receivers, mut texts, mut bodies) = (Vec::new(), Vec::new(), Vec::new());
@@ -171,7 +170,7 @@ impl Calls {
             *self.senders.lock() = rows.iter().map(|row| ((row.get(0), row.get(1)), row.get(2))).collect();
         }
         let in_rows = Vec::from_iter(notices.iter().filter(|it| it.enclosed.is_none() && node(it).is_some()));
-        let mut bodies = SortedMap::<(i64, i64), Vec<u8>>::new();
+        let mut bodies = BTreeMap::<(i64, i64), Vec<u8>>::new();
         if !in_rows.is_empty() {
             let take = sql!(
                 "DELETE FROM parcel USING unnest($2::bigint[], $3::bigint[]) named(sender, number)

@@ -1,13 +1,17 @@
 //! One connection with its prepared statements, and the conversions of parameters and columns.
 
-use std::{collections::HashMap, error::Error as StdError, future::poll_fn, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    error::Error as StdError,
+    future::poll_fn,
+    sync::Arc,
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{
     FutureExt,
     future::{maybe_done, try_join_all},
 };
-use ottla_lean::SortedSet;
 use ottla_records::TopicId;
 use ottla_storage::SHARDS;
 use parking_lot::Mutex;
@@ -144,7 +148,7 @@ impl Connection {
     /// Prepares the statements that are new, in one round trip.
     pub(super) async fn prepare_all(&self, mut texts: Vec<&'static str>) -> Result<(), Error> {
         texts.retain(|text| !self.prepared.lock().contains_key(text));
-        try_join_all(SortedSet::from_iter(texts).into_iter().map(|text| self.prepare(text))).await.map(drop)
+        try_join_all(BTreeSet::from_iter(texts).into_iter().map(|text| self.prepare(text))).await.map(drop)
     }
 
     async fn prepare(&self, text: &'static str) -> Result<Statement, Error> {

@@ -1,10 +1,9 @@
 //! Implements [`Meta`]. Most of its statements are in the modules for their tables.
 
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::{SortedMap, task::spawn};
 use ottla_records::{LeaderEpoch, LogId, ProducerInstance, TimestampMs};
 use ottla_storage::{Admission, BoxFuture, ClusterCall, Node, PendingOffsets, Shard, Versions};
 use tokio::time::sleep;
@@ -70,11 +69,11 @@ impl Meta for Session {
     fn spawn_on_heartbeat_thread(&self, task: BoxFuture<()>) {
         match self.link.heartbeat_thread.get() {
             Some(spawn) => spawn(task),
-            None => drop(spawn(task)),
+            None => drop(tokio::spawn(task)),
         }
     }
 
-    async fn send_parcels(&self, parcels: SortedMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
+    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
         self.calls.send(self, parcels).await
     }
 

@@ -76,7 +76,6 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use ottla_lean::boxed;
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -214,7 +213,6 @@ impl Postgres {
     ///
     /// # Errors
     /// If it does not answer.
-    #[boxed]
     pub async fn facts(&self) -> Result<ServerFacts, StateStoreError> {
         let query = connection::sql!(
             concat!("SELECT current_setting('server_version'), current_setting('fsync')::boolean,

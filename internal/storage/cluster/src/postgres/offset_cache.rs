@@ -9,9 +9,12 @@
 //! - The cache ends with its session, because another server may use the same transaction ids again.
 //! - A group that does not fit displaces no other. Readers go through all groups in turn, and would never find one again.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
 use parking_lot::Mutex;
@@ -75,7 +78,7 @@ struct TopicCopy {
     /// Sorted by partition.
     offsets: Vec<CachedOffset>,
     /// The metadata and the expiry time, which few offsets have.
-    extras: SortedMap<PartitionIndex, (String, Option<TimestampMs>)>,
+    extras: BTreeMap<PartitionIndex, (String, Option<TimestampMs>)>,
 }
 
 struct CachedOffset {
@@ -188,7 +191,7 @@ impl GroupCopy {
             row;
         let OffsetKey { topic: id, partition } = key;
         let at = self.topics.binary_search_by_key(&id.0, |it| it.id.0).unwrap_or_else(|at| {
-            self.topics.insert(at, TopicCopy { id, name, offsets: Vec::new(), extras: SortedMap::new() });
+            self.topics.insert(at, TopicCopy { id, name, offsets: Vec::new(), extras: BTreeMap::new() });
             at
         });
         let topic = &mut self.topics[at];

@@ -1,7 +1,8 @@
 //! The store of committed offsets.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
-use ottla_lean::SortedMap;
 use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
@@ -35,7 +36,7 @@ macro_rules! select_offsets {
 /// A statement whose parameters are the group and eight arrays with the columns of offsets. Of several offsets of a
 /// partition, only the last one is there.
 pub(super) fn with_offsets(text: &'static str, group: &str, offsets: &[OffsetRow]) -> Sql {
-    let last: SortedMap<_, _> = offsets.iter().map(|row| (row.key, row)).collect();
+    let last: BTreeMap<_, _> = offsets.iter().map(|row| (row.key, row)).collect();
     let rows = Vec::from_iter(last.into_values());
     sql!(
         text,

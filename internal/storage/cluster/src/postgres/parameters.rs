@@ -2,9 +2,8 @@
 //!
 //! Invariant: each parameter takes effect, causes a warning, or is refused.
 
-use std::{fs::File, path::Path};
+use std::{collections::BTreeMap, fs::File, path::Path};
 
-use ottla_lean::SortedMap;
 use percent_encoding::percent_decode_str;
 
 use self::Treatment::{Ignored, Library, Own, Refused};
@@ -94,7 +93,7 @@ const DEMANDS: [&str; 7] = [
 ];
 
 pub(super) struct Parameters<'a> {
-    of_url: SortedMap<String, String>,
+    of_url: BTreeMap<String, String>,
     variables: Variables<'a>,
     pub(super) warnings: Vec<String>,
     pub(super) ambient: Ambient,
@@ -103,7 +102,7 @@ pub(super) struct Parameters<'a> {
 impl<'a> Parameters<'a> {
     pub(super) fn parse(query: &str, variables: Variables<'a>) -> Result<Self, String> {
         let mut this =
-            Self { of_url: SortedMap::new(), variables, warnings: Vec::new(), ambient: Ambient::default() };
+            Self { of_url: BTreeMap::new(), variables, warnings: Vec::new(), ambient: Ambient::default() };
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').ok_or("write each parameter as NAME=VALUE")?;
             let [name, value] = [name, value].map(|it| percent_decode_str(it).decode_utf8_lossy());

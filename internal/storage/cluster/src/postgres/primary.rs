@@ -3,10 +3,9 @@
 //! A primary is *read-only* if `default_transaction_read_only` is on. Ottla's sessions override that setting, because a broker
 //! must write to own partitions and to delete records. The queries here leave nothing in a session, so they are safe behind any pooler.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
-use ottla_lean::SortedSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
@@ -72,7 +71,7 @@ pub(super) async fn count(target: &Target) -> usize {
         first_address(addresses.len(), ask).await.ok()?
     };
     let (began, mut answers) = (Instant::now(), FuturesUnordered::from_iter((0..target.hosts()).map(ask)));
-    let mut runs = SortedSet::new();
+    let mut runs = BTreeSet::new();
     while runs.is_empty()
         && let Some(run) = answers.next().await
     {

@@ -1,7 +1,8 @@
 //! The store of the schema registry. A change locks the counter `schemas`, so revisions become visible in their order.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
-use ottla_lean::SortedMap;
 use ottla_storage::{SchemaChange, SchemaKey, SchemaRow, SchemaStore, StateStoreError};
 use tokio_postgres::Row;
 
@@ -30,7 +31,7 @@ impl SchemaStore for Postgres {
 
     async fn change_schemas(&self, seen: u64, changes: Vec<SchemaChange>) -> Result<bool, StateStoreError> {
         // One statement cannot write a row twice.
-        let mut last = SortedMap::new();
+        let mut last = BTreeMap::new();
         last.extend(changes.iter().zip(1_i64..).map(|(change, position)| (&change.key, (position, change))));
         let last = Vec::from_iter(last.into_values());
         let change = sql!(

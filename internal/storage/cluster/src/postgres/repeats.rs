@@ -11,11 +11,11 @@
 //! - [`settle`] locks sets before their rows, and a commit locks them in the other order. So `settle` never waits for a lock.
 
 use std::{
+    collections::BTreeSet,
     hash::{DefaultHasher, Hash, Hasher},
     time::Duration,
 };
 
-use ottla_lean::SortedSet;
 use ottla_records::TimestampMs;
 use ottla_storage::{Expiry, OffsetRow};
 
@@ -60,7 +60,7 @@ pub(super) fn parameters(mut commit: Sql, offsets: &[OffsetRow], retention: Dura
     let id = offsets.iter().all(|row| row.committed_at.0 == time && row.expires_at.is_none()).then(|| {
         // If another release hashes differently, the rows are written once more.
         let mut hasher = DefaultHasher::new();
-        SortedSet::from_iter(offsets.iter().map(|row| row.key)).iter().for_each(|key| key.hash(&mut hasher));
+        BTreeSet::from_iter(offsets.iter().map(|row| row.key)).iter().for_each(|key| key.hash(&mut hasher));
         hasher.finish().cast_signed()
     });
     let delay_ms = DELAY_MAX.min(retention / RETENTION_SHARE).as_millis() as i64;

@@ -4,7 +4,6 @@
 //! since its own is listed. Older brokers list nothing, so their changes make the others read all rows.
 
 use async_trait::async_trait;
-use ottla_lean::LeanSort;
 use ottla_storage::{
     AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore,
     StateStoreError, UserRow,
@@ -33,7 +32,7 @@ impl SecurityStore for Postgres {
         for row in self.read(sql!("SELECT texts FROM acl")).await? {
             acls.push(acl(row.texts(0))?);
         }
-        acls.lean_sort();
+        acls.sort();
         for row in self.read(sql!("SELECT texts, value FROM quota")).await? {
             let (entity, name) = quota_key(row.texts(0))?;
             quotas.push(QuotaRow { entity, name, value: row.get(1) });

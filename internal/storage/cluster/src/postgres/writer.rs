@@ -6,7 +6,6 @@ use futures_util::{
     FutureExt,
     future::{MaybeDone, maybe_done},
 };
-use ottla_lean::LeanSort;
 use ottla_storage::StateStoreError;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -51,7 +50,7 @@ pub(super) async fn run(
 ) {
     let mut jobs = Vec::new();
     while queue.recv_many(&mut jobs, JOBS_MAX).await > 0 {
-        jobs.lean_sort_by_key(|job| job.is_last);
+        jobs.sort_by_key(|job| job.is_last);
         let written = timeout(CALL_MAX, write(&connection, incarnation, &mut jobs)).await;
         if let Err(lost) = written.unwrap_or_else(|_| Err(too_slow(CALL_MAX))) {
             end(&ending, lost);

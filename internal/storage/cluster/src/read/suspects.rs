@@ -1,9 +1,12 @@
 //! The places where reads, merges and the scrub have met damage, and the damage that `upkeep::damage` has confirmed.
 //! Nobody else downloads confirmed damage.
 
-use std::{mem, ops::Bound};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    ops::Bound,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LogId, Offset};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -20,9 +23,9 @@ pub(crate) struct Confirmed {
 
 #[derive(Default)]
 pub(crate) struct Suspects {
-    locations: Mutex<SortedSet<(LogId, Offset)>>,
+    locations: Mutex<BTreeSet<(LogId, Offset)>>,
     /// The findings in this broker's shards, by their logs and ends.
-    pub(crate) confirmed: Mutex<SortedMap<(LogId, Offset), Confirmed>>,
+    pub(crate) confirmed: Mutex<BTreeMap<(LogId, Offset), Confirmed>>,
 }
 
 impl Suspects {
@@ -33,7 +36,7 @@ impl Suspects {
         }
     }
 
-    pub(crate) fn take(&self) -> SortedSet<(LogId, Offset)> {
+    pub(crate) fn take(&self) -> BTreeSet<(LogId, Offset)> {
         mem::take(&mut self.locations.lock())
     }
 

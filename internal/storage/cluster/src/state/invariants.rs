@@ -10,7 +10,8 @@
 //!
 //! The simulation also [recounts](Owners::recount) everything after each transition.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::{LogId, Offset};
 use ottla_storage::Shard;
 
@@ -43,7 +44,7 @@ fn uses(logs: &Logs) -> impl Iterator<Item = (ObjectId, u32)> {
 
 impl Owners {
     pub(super) fn recount(&self) {
-        let mut counts = SortedMap::<ObjectId, (u32, u32)>::new();
+        let mut counts = BTreeMap::<ObjectId, (u32, u32)>::new();
         for (id, len) in uses(&self.logs) {
             let (users, bytes) = counts.entry(id).or_default();
             (*users, *bytes) = (*users + 1, *bytes + len);

@@ -1,8 +1,10 @@
 //! The transitions with which a broker comes to serve logs: it joins, claims shards, and installs the logs that it has read.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LeaderEpoch, LogId};
 use ottla_storage::{Shard, TimeJudge};
 
@@ -26,7 +28,7 @@ impl State {
         &self,
         shards: &ShardSet,
         objects: &[ObjectRow],
-        logs: SortedMap<LogId, FoundLog>,
+        logs: BTreeMap<LogId, FoundLog>,
         time: &TimeJudge,
     ) {
         self.add_logs("serve", |state| {
@@ -46,7 +48,7 @@ impl State {
         &self,
         withheld: impl Iterator<Item = (LogId, LeaderEpoch)>,
         objects: &[ObjectRow],
-        mut logs: SortedMap<LogId, FoundLog>,
+        mut logs: BTreeMap<LogId, FoundLog>,
         time: &TimeJudge,
     ) {
         self.add_logs("serve_withheld", |state| {
@@ -60,7 +62,7 @@ impl State {
                 }
             }
             // Another of these objects may belong to a commit under way, and must not count as unused.
-            let needed = SortedSet::from_iter(again.iter().flat_map(FoundLog::objects));
+            let needed = BTreeSet::from_iter(again.iter().flat_map(FoundLog::objects));
             objects.iter().filter(|row| needed.contains(&row.id)).for_each(|row| state.logs.add_object(row));
             again.into_iter().for_each(|found| state.logs.install(found, time));
         });

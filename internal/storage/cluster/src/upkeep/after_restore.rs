@@ -4,9 +4,13 @@
 //! The scrub would take hours, and leaves out the objects that are no segments. This search only lists the bucket, and the broker
 //! serves meanwhile.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    future::pending,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet, boxed};
 use ottla_records::{LogId, Offset};
 use tokio::time::{Instant, sleep};
 
@@ -51,14 +55,13 @@ pub(super) async fn find_missing(
 }
 
 /// For each log of these shards, an offset in its first missing object. `None` if a listing has failed.
-#[boxed]
 async fn search(
     state: &State,
     bucket: &Bucket,
     meta: &dyn Meta,
     shards: ShardSet,
-) -> Result<Option<SortedMap<LogId, Offset>>, Lost> {
-    let mut missing = SortedMap::new();
+) -> Result<Option<BTreeMap<LogId, Offset>>, Lost> {
+    let mut missing = BTreeMap::new();
     if shards.is_empty() {
         return Ok(Some(missing));
     }
@@ -88,8 +91,8 @@ async fn search(
 }
 
 /// The object, the log and the end of each run in the bucket that is not in a segment.
-fn uploaded_runs(state: &State, shards: &ShardSet) -> SortedSet<(ObjectId, LogId, Offset)> {
-    let (state, mut runs) = (state.read(), SortedSet::new());
+fn uploaded_runs(state: &State, shards: &ShardSet) -> BTreeSet<(ObjectId, LogId, Offset)> {
+    let (state, mut runs) = (state.read(), BTreeSet::new());
     for (log, content) in state.logs.all().iter().filter(|(log, _)| shards.has_log(**log)) {
         let uploaded = content.runs_after(content.start).filter(|it| !it.is_inline);
         runs.extend(uploaded.map(|it| (it.object, *log, it.run.next)));

@@ -3,10 +3,9 @@
 //!
 //! The database has the findings of each shard, so its next owner knows them.
 
-use std::{convert::Infallible, ops::Range, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LeaderEpoch, LogId, Offset, crc::crc32c};
 use ottla_storage::{Shard, conditions::Case};
 use tokio::{
@@ -38,13 +37,13 @@ const UPLOAD_ATTEMPTS: usize = 2;
 
 /// The epoch in which the findings of each shard were loaded. Only the holder of its lock changes findings.
 #[derive(Default)]
-pub(crate) struct LoadedFindings(Mutex<SortedMap<usize, LeaderEpoch>>);
+pub(crate) struct LoadedFindings(Mutex<BTreeMap<usize, LeaderEpoch>>);
 
 /// The right to change the findings.
 pub(super) struct Examiner<'a> {
     upkeep: &'a Upkeep,
     incarnation: &'a Incarnation,
-    loaded: MutexGuard<'a, SortedMap<usize, LeaderEpoch>>,
+    loaded: MutexGuard<'a, BTreeMap<usize, LeaderEpoch>>,
     unstored: ShardSet,
 }
 
@@ -216,7 +215,6 @@ impl<'a> Examiner<'a> {
     }
 
     /// Reads the run with this offset from the storage, and not from the cache.
-    #[boxed]
     async fn judge(
         &self,
         log: LogId,

@@ -1,11 +1,10 @@
 //! Copies runs into a new object, and makes that the place of their batches. Merging never changes a batch.
 
-use std::{convert::Infallible, ops::Range, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, ops::Range, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use ottla_budget::{Reservation, as_own_holder};
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, TimestampMs, crc::crc32c};
 use ottla_storage::{Clock, Shard};
 use parking_lot::Mutex;
@@ -255,7 +254,7 @@ async fn gather(
     mut bytes: BytesMut,
 ) -> Result<Bytes, FetchError> {
     bytes.resize(runs.iter().map(|(_, placed)| placed.run.len as usize).sum(), 0);
-    let mut missing: SortedMap<(ObjectId, u32), (LogId, Placed, usize)> = SortedMap::new();
+    let mut missing: BTreeMap<(ObjectId, u32), (LogId, Placed, usize)> = BTreeMap::new();
     let mut at = 0;
     for (log, placed) in runs {
         match upkeep.cache.run(placed) {

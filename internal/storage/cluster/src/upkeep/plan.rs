@@ -12,9 +12,13 @@
 //! Each join copies its bytes once more. So a merge for the sake of the index begins late, and must free a good part of it.
 //! The number of copies then grows slowly, unless the index has only about two entries for each log.
 
-use std::{mem, ops::RangeInclusive, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    ops::RangeInclusive,
+    time::Duration,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::Clock;
 
@@ -171,7 +175,7 @@ impl Planner {
             gain += joints(input.state, content, rule).filter(|level| *level <= top).count();
             logs.push((log, content));
         }
-        logs.lean_sort_by_key(|(log, _)| *log);
+        logs.sort_by_key(|(log, _)| *log);
         let runs = logs.into_iter().flat_map(|(log, content)| {
             joinable(input.state, content, 0..=top, rule).map(move |placed| (log, placed))
         });
@@ -285,7 +289,7 @@ impl MergeInput<'_> {
             let runs = logs.flat_map(|(log, content)| content.runs.iter().map(move |it| (log, it)));
             runs.filter(|(_, placed)| (placed.level == 0 || placed.is_inline) && needs_sort(placed))
         };
-        let mut objects: SortedMap<ObjectId, &Stored> = SortedMap::new();
+        let mut objects: BTreeMap<ObjectId, &Stored> = BTreeMap::new();
         let (mut runs, mut logs, mut last_log) = (0, 0, None);
         for (log, placed) in fresh() {
             (runs, logs) = (runs + 1, logs + usize::from(last_log.replace(log) != Some(log)));
@@ -302,7 +306,7 @@ impl MergeInput<'_> {
             return pack(fresh(), self.merged_bytes()).0;
         }
         let mut oldest = Vec::from_iter(objects);
-        oldest.lean_sort_by_key(|(id, object)| (object.written_at, *id));
+        oldest.sort_by_key(|(id, object)| (object.written_at, *id));
 
         // Each sort leaves a run in each log. If half of the index cannot hold a level of them, sorts must be rarer.
         let patience = (2 * logs * JOIN_RUNS).div_ceil(self.upkeep.limits.runs.max(1)).clamp(1, PATIENCE_MAX);
@@ -328,16 +332,16 @@ impl MergeInput<'_> {
         };
         let fitting = if row_bytes >= most_bytes { oldest.iter().take_while(fits).count() } else { 0 };
         oldest.truncate(full_at.map_or(usize::MAX, |at| fitting.max(at + 1)));
-        let chosen: SortedMap<_, _> = oldest.into_iter().collect();
+        let chosen: BTreeMap<_, _> = oldest.into_iter().collect();
         pack(fresh().filter(|(_, placed)| chosen.contains_key(&placed.object)), self.merged_bytes()).0
     }
 
-    fn reclaim(&self, sparse: &SortedSet<ObjectId>) -> Vec<Job> {
+    fn reclaim(&self, sparse: &BTreeSet<ObjectId>) -> Vec<Job> {
         if sparse.is_empty() {
             return Vec::new();
         }
         // Only runs of one level are joined later, so a job must not mix levels.
-        let mut levels: SortedMap<u8, Vec<(LogId, &Placed)>> = SortedMap::new();
+        let mut levels: BTreeMap<u8, Vec<(LogId, &Placed)>> = BTreeMap::new();
         for (log, content) in self.logs(LogId(0)).filter(|(_, content)| !self.is_cut_early(content)) {
             for placed in content
                 .runs
@@ -369,7 +373,7 @@ impl MergeInput<'_> {
     fn crowded_levels(&self, rule: Joining) -> impl Iterator<Item = (u8, usize)> {
         // For each level, the number of joinable runs, the number of their logs, and the last of these logs.
         // Each relief can add a level, so this reads each run only once.
-        let mut levels: SortedMap<u8, (usize, usize, Option<LogId>)> = SortedMap::new();
+        let mut levels: BTreeMap<u8, (usize, usize, Option<LogId>)> = BTreeMap::new();
         for (log, content) in self.logs(LogId(0)) {
             for (at, &Placed { level, .. }) in content.runs.iter().enumerate() {
                 // Otherwise fresh runs are sorted, and not joined.

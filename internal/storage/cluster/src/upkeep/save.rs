@@ -3,7 +3,6 @@
 //! A change stores the state of its logs, because it may drop the objects whose notes that state follows from. A merge leaves out
 //! the logs whose rows have that state already.
 
-use ottla_lean::LeanSort;
 use ottla_records::LogId;
 
 use crate::{
@@ -48,7 +47,7 @@ pub(super) async fn save(
         None => {}
     }
     let mut existing = incarnation.meta.change(change).await?;
-    existing.lean_sort();
+    existing.sort();
     state.apply_change(number, &logs, merged, &existing);
     Ok(true)
 }

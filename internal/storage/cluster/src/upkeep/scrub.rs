@@ -6,7 +6,6 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use ottla_lean::boxed;
 use ottla_records::{TimestampMs, crc::crc32c};
 use ottla_storage::{BucketCall, Clock, conditions::Case};
 use tokio::time::{Instant, sleep};
@@ -96,7 +95,6 @@ fn is_due(object: ObjectId, interval: Duration, since: TimestampMs, now: Timesta
 
 impl Scrub<'_> {
     /// Returns whether the bucket has answered for each segment.
-    #[boxed]
     async fn round(&mut self, is_due: &(dyn Fn(ObjectId) -> bool + Sync)) -> Result<bool, Lost> {
         let (shards, bytes) = {
             let state = self.upkeep.state.read();

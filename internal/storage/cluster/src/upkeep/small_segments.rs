@@ -6,12 +6,11 @@
 //!
 //! The cleaner joins the segments of compacted logs itself.
 
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use ottla_budget::as_own_holder;
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset, crc::crc32c};
 use ottla_storage::LogSettings;
 use tokio::time::sleep;
@@ -64,7 +63,7 @@ pub(super) async fn keep_joining(upkeep: &Upkeep, incarnation: &Incarnation) -> 
     if upkeep.bucket.is_database() {
         return std::future::pending().await;
     }
-    let (mut visited, mut last) = (SortedMap::<LogId, Visited>::new(), LogId(0));
+    let (mut visited, mut last) = (BTreeMap::<LogId, Visited>::new(), LogId(0));
     loop {
         sleep(PAUSE).await;
         for (log, mut progress) in due_logs(upkeep, &mut visited, last) {
@@ -79,7 +78,7 @@ pub(super) async fn keep_joining(upkeep: &Upkeep, incarnation: &Incarnation) -> 
 }
 
 /// The next logs after this one that need a visit. Forgets those that are gone.
-fn due_logs(upkeep: &Upkeep, visited: &mut SortedMap<LogId, Visited>, after: LogId) -> Vec<(LogId, Visited)> {
+fn due_logs(upkeep: &Upkeep, visited: &mut BTreeMap<LogId, Visited>, after: LogId) -> Vec<(LogId, Visited)> {
     let state = upkeep.state.read();
     visited.retain(|log, _| state.logs.get(*log).is_some());
     let (later, earlier) = (state.logs.all().range(LogId(after.0 + 1)..), state.logs.all().range(..=after));

@@ -3,9 +3,13 @@
 //! After a handover, several brokers have runs in one object. A broker counts the runs of the others as live until they clear
 //! their bits in its row. So a handover alone causes no copies.
 
-use std::{convert::Infallible, mem, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    mem,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use tokio::time::{Instant, sleep};
 
 use super::plan::CUT_AGE;
@@ -27,14 +31,14 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
 /// The sparse objects at the last look, with their live bytes.
 #[derive(Default)]
 pub(super) struct SparseObjects {
-    seen: SortedMap<ObjectId, u32>,
+    seen: BTreeMap<ObjectId, u32>,
     seen_at: Option<Instant>,
 }
 
 impl SparseObjects {
     /// The objects whose runs should be copied now, into objects of this size.
-    pub(super) fn due(&mut self, logs: &Logs, merged_bytes: usize) -> SortedSet<ObjectId> {
-        let (mut due, mut gain) = (SortedSet::new(), 0);
+    pub(super) fn due(&mut self, logs: &Logs, merged_bytes: usize) -> BTreeSet<ObjectId> {
+        let (mut due, mut gain) = (BTreeSet::new(), 0);
         if self.seen_at.is_some_and(|at| at.elapsed() < STEADY_FOR) {
             return due;
         }
@@ -47,7 +51,7 @@ impl SparseObjects {
                 gain += u64::from(dead_bytes(object));
             }
         }
-        if gain < DEAD_BYTES_MIN.min(merged_bytes as u64) { SortedSet::new() } else { due }
+        if gain < DEAD_BYTES_MIN.min(merged_bytes as u64) { BTreeSet::new() } else { due }
     }
 }
 
@@ -65,7 +69,7 @@ pub(super) async fn keep_measuring(
                 !is_sparse(&state.logs, object)
                     && is_sparse(&state.logs, &Stored { foreign_bytes: 0, ..**object })
             });
-            (SortedSet::from_iter(unsure.map(|(id, _)| *id)), *state.shards.served())
+            (BTreeSet::from_iter(unsure.map(|(id, _)| *id)), *state.shards.served())
         };
         while let Some(first) = unsure.first().copied() {
             let rows = incarnation.meta.objects(shards, ObjectId { seq: first.seq - 1, ..first }).await?;

@@ -5,7 +5,6 @@
 //! `damage` fills the stand-in.
 
 use bytes::Bytes;
-use ottla_lean::boxed;
 use ottla_records::{LogId, crc::crc32c};
 use ottla_storage::{Clock, Shard};
 
@@ -53,7 +52,6 @@ fn next_due(upkeep: &Upkeep) -> Option<(LogId, Placed)> {
 }
 
 /// Returns whether the run has become a segment.
-#[boxed]
 async fn write(upkeep: &Upkeep, incarnation: &Incarnation, log: LogId, placed: Placed) -> Result<bool, Lost> {
     let (Upkeep { state, bucket, .. }, Placed { object, is_inline, run, .. }) = (upkeep, placed);
     // Otherwise the finding could end between the download and the new row.

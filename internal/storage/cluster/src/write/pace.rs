@@ -4,9 +4,12 @@
 //! batches. With few partitions, its batches grow instead. With many, it is *held back*: its records wait for seconds until their
 //! partition has a turn. Only such a producer makes commits more frequent.
 
-use std::{mem, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::Duration,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LogId, ProducerId};
 use ottla_storage::REMEMBERED_BATCHES;
 use tokio::time::Instant;
@@ -25,12 +28,12 @@ const LEAD_MAX: u8 = 4;
 struct Streak {
     /// The commits with five batches, minus those with fewer.
     lead: u8,
-    logs: SortedSet<LogId>,
+    logs: BTreeSet<LogId>,
 }
 
 #[derive(Default)]
 pub(super) struct CommitPace {
-    streaks: SortedMap<ProducerId, Streak>,
+    streaks: BTreeMap<ProducerId, Streak>,
     held_back_at: Option<Instant>,
 }
 
@@ -38,7 +41,7 @@ impl CommitPace {
     /// Notes the small idempotent batches of a commit. Returns the least time from its beginning to the next one.
     pub(super) fn interval_after(&mut self, batches: impl Iterator<Item = (ProducerId, LogId)>) -> Duration {
         let mut batches = Vec::from_iter(batches);
-        batches.lean_sort();
+        batches.sort();
         let mut earlier = mem::take(&mut self.streaks);
         for own in batches.chunk_by(|a, b| a.0 == b.0).filter(|own| own.len() >= REMEMBERED_BATCHES) {
             let mut streak = earlier.remove(&own[0].0).unwrap_or_default();

@@ -8,10 +8,9 @@
 //! - A poll ignores the markers of a producer that has had a marker or a confirmation in that log since the poll began. So an old
 //!   answer cannot end the next transaction.
 
-use std::{convert::Infallible, mem, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, mem, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, ProducerId, ProducerInstance};
 use ottla_storage::{Admission, AppendError, Clock, Ticket};
 use tokio::{
@@ -68,7 +67,7 @@ pub(crate) async fn follow_transactions(
     let (mut polls, mut admissions) = (FuturesUnordered::new(), FuturesUnordered::new());
     let (mut appends, mut deletions) = (FuturesUnordered::new(), FuturesUnordered::new());
     // For each recent producer, the number of the first poll whose answer counts for it.
-    let mut valid_from = SortedMap::<LogProducer, u64>::new();
+    let mut valid_from = BTreeMap::<LogProducer, u64>::new();
     let (mut running, mut next_poll, mut written) = (Vec::new(), 0, Vec::new());
     let (mut polled_at, mut is_woken, mut idle_rounds) = (Instant::now(), false, BUSY_ROUNDS * 25);
     // The least pause between polls, which spreads them over a round trip.
@@ -146,9 +145,9 @@ async fn admit_parked(writer: &Writer, incarnation: &Incarnation) -> Result<Vec<
         return Ok(Vec::new());
     }
     let key = |(log, producer): &(LogId, ProducerInstance)| (*log, producer.id, producer.epoch);
-    producers.lean_sort_by_key(key);
+    producers.sort_by_key(key);
     producers.dedup();
-    let answers: SortedMap<_, _> =
+    let answers: BTreeMap<_, _> =
         producers.iter().map(key).zip(incarnation.meta.admissions(&producers).await?).collect();
     let answer = |log, producer| answers.get(&key(&(log, producer))).copied();
     writer.report_forgotten(writer.state.admit_parked(&logs, answer, &writer.capacity()));

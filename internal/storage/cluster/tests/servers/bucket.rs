@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use futures_util::{StreamExt, stream};
-use ottla_lean::task::spawn;
 use ottla_storage_cluster::{
     S3, S3Options,
     objects::{ObjectError, Objects},
@@ -164,9 +163,9 @@ async fn the_variables_for_proxies_are_followed() {
 async fn scripted(answer: fn(&str) -> (u16, &'static str)) -> S3 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let variables = S3Server::variables_at(listener.local_addr().unwrap());
-    spawn(async move {
+    tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            spawn(async move {
+            tokio::spawn(async move {
                 let mut head = String::new();
                 while !head.ends_with("\r\n\r\n") {
                     head.push(client.read_u8().await?.into());

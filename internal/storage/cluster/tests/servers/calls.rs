@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_lean::{LeanSort, task::spawn};
 use ottla_storage::{PEER_BYTES_MAX, PeerError, PeerService, Storage};
 use ottla_storage_cluster::{ClusterStorage, Postgres};
 use ottla_testing_internal::{PATIENCE, eventually, servers::PostgresServer, within};
@@ -32,7 +31,7 @@ async fn expect(member: &Member, lens: &[usize]) {
 async fn with_echo(site: &Site) -> (ClusterStorage, ClusterStorage) {
     let (first, second) = (site.open(options(1)).await, site.open(options(2)).await);
     let mut calls = second.cluster().unwrap().serve(PeerService::Engine);
-    spawn(async move {
+    tokio::spawn(async move {
         while let Some(call) = calls.recv().await {
             let _ = call.answer.send(call.body);
         }
@@ -148,7 +147,7 @@ async fn costs_of_calls() {
             times
         };
         let mut times = join_all((0..callers).map(caller)).await.concat();
-        times.lean_sort();
+        times.sort();
         let (rate, median, p99) = (times.len() / 2, times[times.len() / 2], times[times.len() * 99 / 100]);
         println!(
             "{len} bytes each way, {callers} callers: {rate} calls/s, median {median:.2?}, p99 {p99:.2?}"

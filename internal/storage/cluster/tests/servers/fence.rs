@@ -2,7 +2,6 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use ottla_lean::task::spawn;
 use ottla_records::{LeaderEpoch, ProducerId};
 use ottla_storage::{StateStoreError, TopicStore};
 use ottla_storage_cluster::meta::{Condition, Lost};
@@ -130,9 +129,9 @@ impl Freezer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, freezer) = (listener.local_addr().unwrap(), Arc::new(Self::default()));
         let shared = freezer.clone();
-        spawn(async move {
+        tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                spawn(shared.clone().forward(client));
+                tokio::spawn(shared.clone().forward(client));
             }
         });
         (address, freezer)

@@ -2,7 +2,6 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use ottla_lean::task::spawn;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
@@ -23,9 +22,9 @@ impl Relay {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let relay = Self { address: listener.local_addr().unwrap(), heads: Arc::default() };
         let (heads, server) = (relay.heads.clone(), MINIO.address());
-        spawn(async move {
+        tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                spawn(serve(client, server, text, heads.clone()));
+                tokio::spawn(serve(client, server, text, heads.clone()));
             }
         });
         relay

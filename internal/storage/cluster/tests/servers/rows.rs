@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_conformance::topic;
-use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     Clock, Endpoint, Node, SettingStore, SettingsOwner, SystemClock, TopicState, TopicStore, Versions,
@@ -51,7 +50,7 @@ async fn add(member: &Member, row: SegmentRow) -> Vec<(LogId, u64)> {
 async fn dead(member: &Member) -> Vec<i64> {
     let mut dead =
         Vec::from_iter(member.meta.dead_objects(Duration::ZERO, 0).await.unwrap().iter().map(|it| it.seq));
-    dead.lean_sort();
+    dead.sort();
     dead
 }
 
@@ -71,7 +70,7 @@ async fn the_roster_shows_brokers_shards_and_versions() {
     let claim = async |meta: &dyn ottla_storage_cluster::meta::Meta, wanted| {
         let claimed = meta.claim(wanted, LeaderEpoch(0)).await.unwrap();
         let mut claimed = Vec::from_iter(claimed.iter().map(|(shard, epoch)| (shard.index(), epoch.0)));
-        claimed.lean_sort();
+        claimed.sort();
         claimed
     };
     assert_eq!(claim(&*first.meta, shards([0, 9, 1023])).await, [(0, 0), (9, 0), (1023, 0)]);

@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use ottla_conformance::{bytes, read};
-use ottla_lean::task::spawn;
 use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, TimestampMs};
 use ottla_storage::{
     AppendError, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
@@ -81,7 +80,7 @@ impl Site {
             objects: Arc::new(self.s3()),
             clock: Arc::new(SystemClock::new()),
             random: Arc::new(SystemRandom::open().unwrap()),
-            spawn: Arc::new(|task| drop(spawn(task))),
+            spawn: Arc::new(|task| drop(tokio::spawn(task))),
             faults: Arc::new(|fault| panic!("{fault}")),
         };
         ClusterStorage::open(environment, Box::new(postgres), options).await
@@ -145,7 +144,7 @@ impl Member {
 impl Observer {
     pub async fn connect(url: &str) -> Self {
         let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
-        spawn(connection);
+        tokio::spawn(connection);
         client.batch_execute("SET search_path = ottla").await.unwrap();
         Self(client)
     }

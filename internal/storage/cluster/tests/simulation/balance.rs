@@ -1,8 +1,7 @@
 //! The balance of partitions and traffic while brokers come and go.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId};
 use ottla_storage::{SHARDS, Shard, Storage, TopicRow};
 use ottla_storage_cluster::{Options, meta::Database, objects::IncarnationId};
@@ -18,7 +17,7 @@ const INTERVAL: Duration = seconds(1);
 struct Site {
     cluster: SimCluster,
     topic: TopicRow,
-    brokers: SortedMap<i32, Broker>,
+    brokers: BTreeMap<i32, Broker>,
     interval: Duration,
     balances: bool,
 }
@@ -26,7 +25,7 @@ struct Site {
 impl Site {
     async fn new(brokers: i32, interval: Duration) -> Self {
         let (cluster, topic) = cluster(12).await;
-        let mut site = Self { cluster, topic, brokers: SortedMap::new(), interval, balances: true };
+        let mut site = Self { cluster, topic, brokers: BTreeMap::new(), interval, balances: true };
         for id in 1..=brokers {
             site.start(id, true).await;
         }

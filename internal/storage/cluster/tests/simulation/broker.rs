@@ -1,9 +1,8 @@
 //! A broker as the tests use it, and their batches.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_conformance::{bytes, read, topic};
-use ottla_lean::SortedMap;
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, LeaderEpoch, LogId, NewRecord, Offset, Outcome, PartitionIndex,
     ProducerInstance, RecordBatch, Sequence, TimestampMs,
@@ -27,7 +26,7 @@ pub struct Broker {
     pub host: SimHost,
     pub storage: ClusterStorage,
     pub appender: Box<dyn Appender>,
-    pub logs: SortedMap<LogId, Arc<dyn Log>>,
+    pub logs: BTreeMap<LogId, Arc<dyn Log>>,
 }
 
 impl Broker {

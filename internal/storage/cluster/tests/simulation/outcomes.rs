@@ -1,8 +1,7 @@
 //! The outcomes of transactions after a repair: it keeps the known ones, and hides the records of the others.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, Outcome, ProducerInstance};
 use ottla_storage::{Storage, TopicRow};
 use ottla_storage_cluster::{Loss, Options};
@@ -33,7 +32,7 @@ struct History {
     options: fn() -> Options,
     broker: Broker,
     /// The epoch and the next sequence of each producer.
-    producers: SortedMap<i64, (i16, i32)>,
+    producers: BTreeMap<i64, (i16, i32)>,
     plain: Vec<Range<i64>>,
 }
 
@@ -42,7 +41,7 @@ impl History {
         let (cluster, topic) = cluster(1).await;
         let (broker, log) = (Broker::start(&cluster, &topic, options()).await, topic.logs[0]);
         let mut history =
-            Self { cluster, topic, log, options, broker, producers: SortedMap::new(), plain: Vec::new() };
+            Self { cluster, topic, log, options, broker, producers: BTreeMap::new(), plain: Vec::new() };
         history.write_plain(1).await;
         history
     }

@@ -3,7 +3,6 @@
 use std::{collections::HashSet, time::Duration};
 
 use futures_util::future::join_all;
-use ottla_lean::task::spawn;
 use ottla_records::Offset;
 use ottla_storage::{BoxFuture, Read, ReadError, ReadPiece, ReadRequest};
 use ottla_storage_cluster::Options;
@@ -77,7 +76,7 @@ async fn reads_that_wait_for_several_runs_fit_into_the_size_of_the_cache() {
 async fn end_of_next_download(taken_after: Duration) -> Duration {
     let read = reader_of_four_objects().await;
     let (began, untaken) = (Instant::now(), Vec::from_iter((0..20).map(|_| read(0, 1))));
-    spawn(async move {
+    tokio::spawn(async move {
         sleep(taken_after).await;
         join_all(untaken).await
     });

@@ -2,7 +2,6 @@
 
 use futures_util::future::join_all;
 use ottla_conformance::topic;
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset, ProducerInstance, TimestampMs};
 use ottla_storage::{
     AppendError, Appended, Produced, SHARDS, Shard, Stamp, Storage, Ticket, TopicRow, TopicStore,
@@ -193,7 +192,7 @@ async fn an_ordered_topic_keeps_its_order_and_gets_the_time_of_its_owner() {
     both.logs.push(view);
     assert!(both.logs.iter().all(|log| Shard::of_log(*log) == Shard::of_log(view)));
     let mut brokers = start(&cluster, &both, 96 << 20).await;
-    brokers.lean_sort_by_key(|broker| broker.epoch(view));
+    brokers.sort_by_key(|broker| broker.epoch(view));
     let [relay, owner] = brokers;
     let send = |number: usize| {
         let (stamp, order_view) = (Stamp::AppendTime(TimestampMs(1)), Some(relay.logs[&view].clone()));

@@ -1,6 +1,7 @@
 //! The content of a checkpoint.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::ProducerEntry;
 
@@ -67,7 +68,7 @@ pub struct Checkpoint {
     pub epoch: LeaderEpochOrZero,
     /// Whether the broker was shut down cleanly.
     pub clean: bool,
-    pub logs: SortedMap<LogId, LogCheckpoint>,
+    pub logs: BTreeMap<LogId, LogCheckpoint>,
     /// Sorted by sequence. All lie before `replay_from`.
     pub sealed: Vec<SealedFile>,
 }

@@ -17,7 +17,6 @@ use std::{
     sync::Arc,
 };
 
-use ottla_lean::resize_zeroed;
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 
 pub use self::{
@@ -79,7 +78,7 @@ pub fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
         // Most of these files are small, and each step is filled with zeros first.
         let step = at.clamp(4 << 10, 1 << 20);
         bytes.try_reserve(step).map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
-        resize_zeroed(&mut bytes, at + step);
+        bytes.resize(at + step, 0);
         let read = file.read_at(&mut bytes[at..], at as u64)?;
         bytes.truncate(at + read);
         if read < step {

@@ -9,7 +9,6 @@ use std::{
 };
 
 use bytes::{Buf, BufMut};
-use ottla_lean::resize_zeroed;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{BLOCK, DiskFile};
 
@@ -86,7 +85,7 @@ impl Directory {
             bytes.resize(start + HEADER_LEN, 0);
             batches.take(PAGE_ENTRIES).for_each(|batch| self.encode(&batch, &mut bytes));
             let entries = (bytes.len() - start - HEADER_LEN) / ENTRY_LEN;
-            resize_zeroed(&mut bytes, start + BLOCK);
+            bytes.resize(start + BLOCK, 0);
             (&mut bytes[start + 12..]).put_u32_le(entries as u32);
             let crc = self.crc(page, &bytes[start..]);
             (&mut bytes[start + 8..]).put_u32_le(crc);

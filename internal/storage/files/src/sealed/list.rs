@@ -1,6 +1,5 @@
 //! The list of sealed files, and the part of them that each log needs. The checkpoint stores both. There is no I/O here.
 
-use ottla_lean::LeanSort;
 use ottla_records::{Offset, TimestampMs};
 
 /// A WAL file that holds unsorted records.
@@ -40,7 +39,7 @@ impl Unsorted {
 
 /// Those of `files` that may hold a batch of these logs.
 pub fn needed_files(files: &[SealedFile], mut logs: Vec<Unsorted>) -> Vec<SealedFile> {
-    logs.lean_sort_by_key(|log| log.first_file);
+    logs.sort_by_key(|log| log.first_file);
     let (mut logs, mut needed_until) = (logs.into_iter().peekable(), None);
     let is_needed = |file: &SealedFile| {
         while let Some(log) = logs.next_if(|log| log.first_file <= file.sequence) {

@@ -6,7 +6,6 @@
 
 use std::{io, sync::Arc};
 
-use ottla_lean::resize_zeroed;
 use ottla_records::{BatchHeader, Offset};
 use ottla_storage::DiskFile;
 
@@ -157,7 +156,7 @@ impl BatchList {
     /// Reads the page at a position, and returns its length.
     fn load(&mut self, at: u64) -> io::Result<usize> {
         let len = self.digest.index_len().saturating_sub(at).min((PAGE_ENTRIES * OFFSET_ENTRY) as u64);
-        resize_zeroed(&mut self.page, len as usize);
+        self.page.resize(len as usize, 0);
         let read = read_index(self.index.as_deref(), &mut self.page, at)?;
         self.page.truncate(read);
         self.page_at = Some(at);

@@ -8,7 +8,6 @@ use std::{
     iter,
 };
 
-use ottla_lean::resize_zeroed;
 use ottla_records::{
     BatchHeader, Offset,
     batch::{ATTRIBUTES_AT, HEADER_SIZE},
@@ -244,7 +243,7 @@ impl<'a> Walk<'a> {
         }
         let step = (2 * self.window.len()).clamp(FIRST_WINDOW, self.window_max).max(wanted);
         let most = self.len.saturating_sub(at).min(step as u64) as usize;
-        resize_zeroed(&mut self.window, most);
+        self.window.resize(most, 0);
         let read_at = if self.may_wait { DiskFile::read_at } else { DiskFile::read_at_nowait };
         let read = read_at(self.file, &mut self.window, at)?;
         self.window.truncate(read);

@@ -14,7 +14,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, Outcome};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use thiserror::Error;
@@ -214,7 +213,7 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, checkpoint: &Checkpoint) -> 
         let what = "the file is missing, and the checkpoint lists records in it";
         return Err(damaged(dir, number, 0, what.into()));
     }
-    scan.live.lean_sort_by_key(|file| file.header.sequence);
+    scan.live.sort_by_key(|file| file.header.sequence);
     // If power fails while a header is being written, the file has no record of that use. This file has one, so
     // its header was complete and is damaged now.
     if let Some((number, _)) = headless.iter().find(|(_, sequence)| *sequence >= scan.next_sequence) {

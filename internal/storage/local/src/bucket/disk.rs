@@ -7,7 +7,6 @@ use std::{
     sync::Arc,
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{
     Access, Clock, Disk, DiskFile, FileKind, IoPermission, SyncError, SystemClock, conditions::Conditions,
@@ -203,7 +202,7 @@ impl Disk for RemoteDisk {
         names.extend(
             remote.iter().filter_map(|file| file.row.name.path(&self.root).file_name().map(PathBuf::from)),
         );
-        names.lean_sort();
+        names.sort();
         names.dedup();
         Ok(names)
     }

@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::LeanSort;
 use ottla_storage::{Access, DiskFile, FileKind, conditions::Case};
 use ottla_storage_files::{
     causes::DOWNLOAD_FAILS,
@@ -136,7 +135,7 @@ impl Downloader {
             }
         }
         self.remote.download_bytes.store(bytes, Ordering::Relaxed);
-        wanted.lean_sort_by_key(|(rank, _)| *rank);
+        wanted.sort_by_key(|(rank, _)| *rank);
         wanted.into_iter().map(|(_, file)| file).collect()
     }
 

@@ -1,8 +1,7 @@
 //! Seals the WAL files in which the flusher has left batches, so that a checkpoint can pass them.
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_storage::{IoPermission, Log};
 use ottla_storage_files::sealed::{SealedBatch, SealedFile};
 
@@ -15,9 +14,9 @@ impl CheckpointWriter {
         if !self.queues.flush.needs_sealing(self.checkpoints.current().replay_from) {
             return Ok(());
         }
-        let (mut logs, mut files) = (self.logs.all(), SortedMap::new());
+        let (mut logs, mut files) = (self.logs.all(), BTreeMap::new());
         logs.retain(|log| !log.is_deleted() && log.view(|view| view.count_before(sequence) > 0));
-        logs.lean_sort_by_key(|log| log.id());
+        logs.sort_by_key(|log| log.id());
         for log in &logs {
             log.view(|view| {
                 for entry in view.tail.range(..view.count_before(sequence)) {

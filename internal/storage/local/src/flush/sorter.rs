@@ -9,7 +9,6 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::LogId;
 use ottla_storage::{Log, Random};
 use ottla_storage_files::{
@@ -282,7 +281,7 @@ impl Sorter {
                 _ => {}
             }
         }
-        window.logs.lean_sort_by_key(|log| u64::MAX - log.id().0);
+        window.logs.sort_by_key(|log| u64::MAX - log.id().0);
         window
     }
 

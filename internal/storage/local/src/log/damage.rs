@@ -1,8 +1,12 @@
 //! The list of damaged records. Readers and the scrubber add to it, and only the scrubber declares a file intact again.
 
-use std::{mem, ops::Range, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    ops::Range,
+    path::Path,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LogId, Offset};
 use ottla_storage::Damage;
 use ottla_storage_files::{
@@ -73,9 +77,9 @@ pub(crate) fn wal_file_name(number: u64) -> String {
 pub(crate) struct KnownDamage {
     ranges: Mutex<Vec<DamagedRange>>,
     /// The segments that the scrubber must examine before it continues its round.
-    suspects: Mutex<SortedSet<(LogId, Offset)>>,
+    suspects: Mutex<BTreeSet<(LogId, Offset)>>,
     /// The sealed files in which the flusher has met damage, and whether healing has failed. `None` without a bucket.
-    pub(crate) sealed_to_heal: Mutex<Option<SortedMap<u64, bool>>>,
+    pub(crate) sealed_to_heal: Mutex<Option<BTreeMap<u64, bool>>>,
     /// Wakes the scrubber.
     pub(crate) signal: Signal,
 }
@@ -108,7 +112,7 @@ impl KnownDamage {
         awaits
     }
 
-    pub(crate) fn take_suspects(&self) -> SortedSet<(LogId, Offset)> {
+    pub(crate) fn take_suspects(&self) -> BTreeSet<(LogId, Offset)> {
         mem::take(&mut self.suspects.lock())
     }
 

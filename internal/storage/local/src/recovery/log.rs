@@ -2,7 +2,6 @@
 
 use std::{io, path::PathBuf, sync::Arc};
 
-use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType};
 use ottla_storage::{LogSettings, Producers};
 use ottla_storage_files::{
@@ -125,7 +124,7 @@ impl RecoveringLog {
         }
         let mut bases: Vec<Offset> =
             names.iter().filter_map(|name| parse_name(name)).map(|(base, _)| base).collect();
-        bases.lean_sort();
+        bases.sort();
         bases.dedup();
         if self.view.log_start >= self.view.flushed_end {
             // Retention has expired all segments that the checkpoint lists, and some files may be gone.

@@ -9,13 +9,12 @@ mod log;
 mod restored;
 
 use std::{
-    collections::{HashMap, HashSet, hash_map::Entry},
+    collections::{BTreeMap, HashMap, HashSet, hash_map::Entry},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{
     BLOCK, Disk, Producers,
@@ -247,7 +246,7 @@ fn make_found_durable(
 /// somebody reads it, even across a restart of the broker, and a checkpoint would stop the store for it. The
 /// lost bytes lie beyond the lengths in the last checkpoint, so they are written again from the WAL. Returns
 /// the number of such files.
-fn clear_write_errors(files: &SegmentFiles, logs: &SortedMap<LogId, RecoveringLog>) -> usize {
+fn clear_write_errors(files: &SegmentFiles, logs: &BTreeMap<LogId, RecoveringLog>) -> usize {
     let mut failed = 0_usize;
     for (id, log) in logs {
         if let Some(active) = log.view.active {
@@ -264,7 +263,7 @@ fn clear_write_errors(files: &SegmentFiles, logs: &SortedMap<LogId, RecoveringLo
 
 /// The combined state of the checkpoint and the write-ahead log, before any repair.
 pub struct Replay {
-    pub logs: SortedMap<LogId, RecoveringLog>,
+    pub logs: BTreeMap<LogId, RecoveringLog>,
     pub producers: Producers,
     pub(crate) wal: Scan,
     /// Number of replayed entries of the write-ahead log.
@@ -282,7 +281,7 @@ pub fn replay(
 ) -> Result<Replay, RecoveryError> {
     let checkpoint = checkpoints.current();
     let live = || checkpoint.logs.iter().filter(|(id, _)| known.live.contains(id));
-    let mut logs: SortedMap<LogId, RecoveringLog> =
+    let mut logs: BTreeMap<LogId, RecoveringLog> =
         live().map(|(id, log)| (*id, RecoveringLog::from_checkpoint(log))).collect();
     let entries = live().flat_map(|(id, log)| log.producers.iter().map(|producer| (*id, producer.clone())));
     let pinned =

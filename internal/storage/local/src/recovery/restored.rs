@@ -12,7 +12,6 @@ use std::{
     sync::Arc,
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{Access, BLOCK, Disk, FileKind, Producers, Random};
 use ottla_storage_files::{
@@ -208,7 +207,7 @@ impl RestoredLogs {
 
         let wal = self.root.join("wal");
         let create = |path: PathBuf| self.disk.open(&path, Access::CreateNew, FileKind::Cached);
-        self.batches.lean_sort_by_key(|batch| (batch.log, batch.base));
+        self.batches.sort_by_key(|batch| (batch.log, batch.base));
         Directory { file: create(directory_path(&wal, sequence))?, number: sequence }
             .write(&mut self.batches.drain(..))?;
         let file = create(wal::path(&wal, number))?;

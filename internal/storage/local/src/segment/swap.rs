@@ -8,12 +8,11 @@
 //! A start removes new files without a `.swap`. Otherwise it repeats steps 3 and 4.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, FileKind};
 use ottla_storage_files::{
@@ -24,7 +23,7 @@ use ottla_storage_files::{
 use super::files::SegmentFiles;
 
 /// The files of a log's segments, by base offset.
-pub type SegmentPaths = SortedMap<Offset, HashMap<Part, PathBuf>>;
+pub type SegmentPaths = BTreeMap<Offset, HashMap<Part, PathBuf>>;
 
 /// The path of a file before it gets its name.
 pub(crate) fn new_path(files: &SegmentFiles, log: LogId, base: Offset, part: Part) -> PathBuf {

@@ -4,9 +4,8 @@
 //! open files. If the flusher gets the report, a later sync of the file succeeds although bytes are lost. So
 //! a checkpoint calls [`Writeback::check`] after its syncs, and treats nothing as durable if that fails.
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
-use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::SyncError;
 use parking_lot::{Condvar, Mutex};
@@ -21,7 +20,7 @@ pub(crate) struct Writeback {
 #[derive(Debug, Default)]
 struct State {
     /// The log of each operation that runs, by its number.
-    running: SortedMap<u64, LogId>,
+    running: BTreeMap<u64, LogId>,
     next_number: u64,
     failed: Option<String>,
 }

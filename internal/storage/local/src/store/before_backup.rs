@@ -16,7 +16,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::LeanSort;
 use ottla_storage::Log;
 use parking_lot::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -167,7 +166,7 @@ fn erase_tombstoned(
 /// Each obstacle names a log.
 fn blocked(mut obstacles: Vec<String>, patience: Duration) -> Attempt {
     let count = obstacles.len();
-    obstacles.lean_sort();
+    obstacles.sort();
     if count > NAMED_LOGS_MAX {
         obstacles.truncate(NAMED_LOGS_MAX);
         obstacles.push(format!("and {} more partitions", count - NAMED_LOGS_MAX));

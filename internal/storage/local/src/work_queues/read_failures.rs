@@ -1,8 +1,7 @@
 //! The logs whose next batch the flusher cannot read, and when it tries them again. There is no I/O here.
 
-use std::{io, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::conditions::{Case, Conditions};
 use ottla_storage_files::{causes::CANNOT_SORT, disk::RemoteError};
@@ -16,7 +15,7 @@ const ATTEMPTS_MIN: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(crate) struct ReadFailures(Mutex<SortedMap<LogId, ReadFailure>>);
+pub(crate) struct ReadFailures(Mutex<BTreeMap<LogId, ReadFailure>>);
 
 #[derive(Debug)]
 struct ReadFailure {

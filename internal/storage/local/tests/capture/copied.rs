@@ -3,8 +3,8 @@
 use std::{collections::HashMap, io, ops::Range, sync::Arc, thread, time::Duration};
 
 use bytes::Bytes;
+use ottla_budget::block_thread_on as wait;
 use ottla_conformance as conformance;
-use ottla_lean::task::block_thread_on as wait;
 use ottla_records::{Batches, LeaderEpoch, LogId, Offset, PartitionIndex, TimestampMs};
 use ottla_storage::{Log, OffsetKey, OffsetRow, Storage};
 use ottla_storage_local::{

@@ -4,8 +4,8 @@ mod copied;
 
 use std::{fs, io::ErrorKind, os::unix::fs::FileExt, thread, time::Duration};
 
+use ottla_budget::block_thread_on as wait;
 use ottla_conformance as conformance;
-use ottla_lean::task::block_thread_on as wait;
 use ottla_records::{BatchBuilder, BatchHeader, NewRecord, TimestampMs};
 use ottla_storage::{
     AccessMark, AppendError, CleanerPace, Clock, Compaction, CompactionScope, IfMarked, LogSettings,

@@ -2,10 +2,9 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use ottla_conformance as conformance;
-use ottla_lean::SortedMap;
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, Compression, LogId, Marker, NewRecord, Offset, Outcome,
     ProducerInstance, RecordBatch, Sequence, TimestampMs, convert::BatchFilter, recompress,
@@ -37,7 +36,7 @@ pub struct Entry {
     pub time: TimestampMs,
 }
 
-pub type Entries = SortedMap<Offset, Entry>;
+pub type Entries = BTreeMap<Offset, Entry>;
 
 pub struct Running {
     pub store: Store,
@@ -260,7 +259,7 @@ impl Model {
 
 /// The last record of each key, and all records without a key.
 pub fn last(all: &Entries) -> Entries {
-    SortedMap::from_iter(all.iter().map(|(offset, entry)| (entry.key.ok_or(offset), (*offset, *entry))))
+    BTreeMap::from_iter(all.iter().map(|(offset, entry)| (entry.key.ok_or(offset), (*offset, *entry))))
         .into_values()
         .collect()
 }

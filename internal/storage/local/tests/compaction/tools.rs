@@ -9,7 +9,6 @@ use std::{
 };
 
 use ottla_conformance as conformance;
-use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
@@ -332,7 +331,7 @@ async fn a_swap_may_be_interrupted_at_any_step() {
     for at in 0..record.ops().len() {
         let killed = SimDisk::after_kill(&record, at, 0);
         let mut names = killed.list(Path::new("/data/logs/1")).unwrap_or_default();
-        names.lean_sort();
+        names.sort();
         let is_swapping = names
             .iter()
             .filter_map(|name| name.to_str())

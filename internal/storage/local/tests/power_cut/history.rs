@@ -5,11 +5,10 @@
 //! number of the commits in flight.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     sync::{Arc, Mutex},
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage_local::KnownLogs;
 use ottla_testing_internal::{PowerCut, SimDisk};
@@ -49,13 +48,13 @@ enum Event {
 #[derive(Clone, Debug, Default)]
 pub struct Promised {
     /// The rows of the database.
-    pub rows: SortedMap<u64, Row>,
+    pub rows: BTreeMap<u64, Row>,
     /// The number of acknowledged batches of each log.
-    pub acknowledged: SortedMap<u64, u64>,
+    pub acknowledged: BTreeMap<u64, u64>,
     /// The log starts after acknowledged deletions of records.
-    pub deleted: SortedMap<u64, i64>,
+    pub deleted: BTreeMap<u64, i64>,
     /// The log starts after all deletions of records that were requested.
-    pub deletions: SortedMap<u64, i64>,
+    pub deletions: BTreeMap<u64, i64>,
     /// The highest log id so far.
     pub ids: u64,
 }

@@ -1,10 +1,9 @@
 //! The load: several kinds of appends, retention, deleted records, new and deleted logs, clean shutdowns, and runs that begin
 //! where a power cut or a kill ended the previous one.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, LogId, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use ottla_storage::{AppendError, Log, LogSettings, Random, SeededRandom, SystemClock, Ticket};
 use ottla_storage_local::{LocalLog, Options, Sorting};
@@ -76,7 +75,7 @@ pub fn load_without_checkpoints(options: Options) -> Load {
     let mut user = User {
         recorder: &recorder,
         random: &SeededRandom::new(5),
-        logs: SortedMap::new(),
+        logs: BTreeMap::new(),
         ids: 3,
         is_buffered: false,
     };
@@ -211,7 +210,7 @@ async fn incarnation(
     .unwrap();
     let known = recorder.rows();
     let mut user =
-        User { recorder, random, logs: SortedMap::new(), ids: known.ids, is_buffered: options.is_buffered };
+        User { recorder, random, logs: BTreeMap::new(), ids: known.ids, is_buffered: options.is_buffered };
     for id in known.logs(Row::Live) {
         user.open(&store, id);
     }
@@ -241,7 +240,7 @@ struct User<'a> {
     recorder: &'a Recorder,
     random: &'a SeededRandom,
     /// The open logs, each with the number of its next batch.
-    logs: SortedMap<u64, (Arc<LocalLog>, u64)>,
+    logs: BTreeMap<u64, (Arc<LocalLog>, u64)>,
     ids: u64,
     is_buffered: bool,
 }

@@ -1,8 +1,7 @@
 //! Starts a store on what a power cut left, and compares it with what was guaranteed.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Access, Disk, FileKind, Log, LogSettings};
 use ottla_storage_local::{LocalLog, Options};
@@ -56,7 +55,7 @@ async fn check(disk: &Arc<dyn Disk>, store: &mut Store, promised: &Promised) -> 
         let acknowledged = promised.acknowledged.get(&id).copied().unwrap_or(0);
         check_log(store, &log, id, acknowledged).await.map_err(at)?;
         let log_start = log.bounds().log_start.0;
-        let start_of = |starts: &SortedMap<u64, i64>| starts.get(&id).copied().unwrap_or(0);
+        let start_of = |starts: &BTreeMap<u64, i64>| starts.get(&id).copied().unwrap_or(0);
         let (deleted, deletions) = (start_of(&promised.deleted), start_of(&promised.deletions));
         if log_start < deleted || (!is_retained(id) && log_start > deletions) {
             return Err(at(format!(
@@ -109,7 +108,7 @@ fn check_indexes(disk: &Arc<dyn Disk>, id: u64) -> Result<(), String> {
     let Ok(names) = disk.list(&dir) else { return Ok(()) };
     let mut bases: Vec<i64> =
         names.iter().filter_map(|name| name.to_str()?.strip_suffix(".log")?.parse().ok()).collect();
-    bases.lean_sort();
+    bases.sort();
     for base in bases.iter().rev().skip(1) {
         let read = |suffix: &str| {
             read_file(disk, &dir.join(format!("{base:020}.{suffix}")))

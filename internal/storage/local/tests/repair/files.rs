@@ -6,7 +6,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::LogId;
 use ottla_storage_tools::inspect;
 
@@ -22,7 +21,7 @@ pub fn checkpoint(dir: &Path) -> PathBuf {
     let mut paths: Vec<PathBuf> =
         fs::read_dir(dir.join("checkpoint")).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.retain(|path| path.extension().is_some_and(|it| it == "checkpoint"));
-    paths.lean_sort();
+    paths.sort();
     paths.pop().unwrap()
 }
 
@@ -83,7 +82,7 @@ pub fn wal_records(dir: &Path) -> Vec<WalRecord> {
             });
         }
     }
-    records.lean_sort_by_key(|record| record.lsn);
+    records.sort_by_key(|record| record.lsn);
     records
 }
 

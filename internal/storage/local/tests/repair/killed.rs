@@ -1,13 +1,13 @@
 //! A killed broker's data directory, and the checks that follow its repair.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::Batches;
 use ottla_storage::{Log, Storage};
 use ottla_storage_local::LocalStorage;
@@ -23,7 +23,7 @@ use crate::fixture::{
 pub const NAMES: [&str; 2] = ["orders-0", "orders-1"];
 
 /// The timestamp and value of each record, by offset.
-pub type Content = SortedMap<i64, (i64, Vec<u8>)>;
+pub type Content = BTreeMap<i64, (i64, Vec<u8>)>;
 
 /// A data directory as a killed broker leaves it: with segments, several frames in the checkpoint, and records
 /// that are only in the write-ahead log.
@@ -86,7 +86,7 @@ impl Killed {
         &self,
         what: &str,
         damage: impl FnOnce(&Path) -> [Range<i64>; 2],
-    ) -> [SortedSet<i64>; 2] {
+    ) -> [BTreeSet<i64>; 2] {
         let dir = self.copy();
         let allowed = damage(dir.path());
         let before = contents(dir.path());
@@ -168,7 +168,7 @@ pub async fn read_all(log: &Arc<dyn Log>) -> Content {
 }
 
 /// The offsets of each log that the text lists as lost.
-pub fn listed(text: &str) -> [SortedSet<i64>; 2] {
+pub fn listed(text: &str) -> [BTreeSet<i64>; 2] {
     NAMES.map(|name| {
         let lines = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": offset"));
         let lost = lines.filter(|line| line.contains("lost ("));
@@ -190,7 +190,7 @@ pub fn next_offset(text: &str, log: usize) -> Option<i64> {
 }
 
 /// Checks that no old file has disappeared: each is unchanged in its place, or moved aside.
-pub fn assert_kept(dir: &Path, kept: &Path, before: &SortedMap<PathBuf, Vec<u8>>, what: &str) {
+pub fn assert_kept(dir: &Path, kept: &Path, before: &BTreeMap<PathBuf, Vec<u8>>, what: &str) {
     let after = contents(dir);
     for (path, bytes) in before {
         let aside = kept.join(path.strip_prefix(dir).unwrap());
@@ -201,6 +201,6 @@ pub fn assert_kept(dir: &Path, kept: &Path, before: &SortedMap<PathBuf, Vec<u8>>
 
 pub const NOTHING: [Range<i64>; 2] = [0..0, 0..0];
 
-pub fn sizes(lost: &[SortedSet<i64>; 2]) -> [usize; 2] {
+pub fn sizes(lost: &[BTreeSet<i64>; 2]) -> [usize; 2] {
     [lost[0].len(), lost[1].len()]
 }

@@ -1,9 +1,14 @@
 //! A repair loses only the damaged records, and lists only these.
 
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    os::unix::fs::MetadataExt,
+    path::Path,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::SortedSet;
 use ottla_records::{BatchBuilder, LogId, NewRecord, TimestampMs, TopicId};
 use ottla_storage::{NewTopic, Storage};
 use ottla_storage_local::Options;
@@ -22,7 +27,7 @@ use crate::fixture::{
 async fn a_damaged_write_ahead_log_loses_only_what_was_damaged() {
     let killed = Killed::new().await;
     // A segment may already hold a batch that is damaged here.
-    let batches = |lost: &[SortedSet<i64>; 2]| lost[0].len().div_ceil(3) + lost[1].len();
+    let batches = |lost: &[BTreeSet<i64>; 2]| lost[0].len().div_ceil(3) + lost[1].len();
     let newest = |dir: &Path, back: usize| {
         let mut records = wal_records(dir);
         records.swap_remove(records.len() - 1 - back)

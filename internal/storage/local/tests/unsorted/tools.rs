@@ -1,6 +1,7 @@
 //! The storage tools on unsorted records: check, export, repair, backup and restore.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     env, fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -9,7 +10,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerInstance};
 use ottla_storage::{BLOCK, Log, LogSettings, Storage};
 use ottla_storage_files::{
@@ -37,7 +37,7 @@ const LOGS: [LogId; 3] = [LogId(1), LogId(2), LogId(3)];
 const COMMITTED: [i64; 4] = [2, 4, 10, 14];
 
 /// The batches with records, by log and base offset.
-type Content = SortedMap<(LogId, i64), Bytes>;
+type Content = BTreeMap<(LogId, i64), Bytes>;
 
 fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
@@ -145,7 +145,7 @@ impl Trial {
         let inode = |path: &PathBuf| fs::metadata(path).unwrap().ino();
         let old = Vec::from_iter(fixture::contents(&wal_dir).keys().map(inode));
         let repair = Repair::plan(dir).unwrap();
-        let (text, mut listed) = (repair.to_string(), SortedSet::new());
+        let (text, mut listed) = (repair.to_string(), BTreeSet::new());
         for line in text.lines().filter(|line| line.contains(" lost (")) {
             let numbers = Vec::from_iter(
                 line.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse::<i64>().ok()),
@@ -155,7 +155,7 @@ impl Trial {
             );
         }
         let expected = lost.iter().flat_map(|it| (it.base.0..it.next.0).map(|offset| (it.log, offset)));
-        assert_eq!(listed, SortedSet::from_iter(expected), "{text}");
+        assert_eq!(listed, BTreeSet::from_iter(expected), "{text}");
         self.content.retain(|key, _| !listed.contains(key));
         repair.apply().unwrap().unwrap();
         let sealed = checkpoint(dir).unwrap().sealed;

@@ -1,12 +1,12 @@
 //! The store of queues in memory.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     future::ready,
     ops::{Bound, RangeBounds},
 };
 
 use async_trait::async_trait;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, GroupKind, OffsetKey, PENDING_RECORDS_MAX, PendingRecord, QueueChange, QueueStore, Route,
@@ -17,10 +17,10 @@ use super::MemoryGroups;
 
 #[derive(Debug, Default)]
 pub(super) struct Queues {
-    shares: SortedMap<ShareKey, ShareRow>,
+    shares: BTreeMap<ShareKey, ShareRow>,
     /// The records of each route, by their due times and numbers.
-    routes: SortedMap<RouteRow, SortedMap<(TimestampMs, i64), PendingRecord>>,
-    dues: SortedMap<i64, TimestampMs>,
+    routes: BTreeMap<RouteRow, BTreeMap<(TimestampMs, i64), PendingRecord>>,
+    dues: BTreeMap<i64, TimestampMs>,
     last_number: i64,
 }
 
@@ -31,7 +31,7 @@ impl Queues {
 
     /// Whether each change that needs a version or records finds them.
     fn admits(&self, changes: &[QueueChange]) -> bool {
-        let mut versions = SortedMap::new();
+        let mut versions = BTreeMap::new();
         changes.iter().all(|change| {
             if let QueueChange::Take(route, numbers) = change {
                 return numbers.iter().all(|number| self.has(route, *number));
@@ -157,14 +157,12 @@ impl QueueStore for MemoryGroups {
 
     async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError> {
         self.read(|_| {
-            Vec::from_iter(SortedSet::from_iter(
-                self.queues.lock().shares.keys().map(|it| it.partition.topic),
-            ))
+            Vec::from_iter(BTreeSet::from_iter(self.queues.lock().shares.keys().map(|it| it.partition.topic)))
         })
     }
 
     async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
-        let summary = |(row, records): (&RouteRow, &SortedMap<_, PendingRecord>)| {
+        let summary = |(row, records): (&RouteRow, &BTreeMap<_, PendingRecord>)| {
             let (first_due, bytes) =
                 (records.values().next()?.due, records.values().map(|it| it.batch.len() as u64).sum());
             Some(RouteSummary {

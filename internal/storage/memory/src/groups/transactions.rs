@@ -1,9 +1,13 @@
 //! Transactional ids in memory. Their pending offsets lie with the groups.
 
-use std::{future::ready, mem, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::ready,
+    mem,
+    sync::Arc,
+};
 
 use async_trait::async_trait;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::Outcome;
 use ottla_storage::{
     BoxFuture, OffsetKey, StateStoreError, TransactionChange, TransactionRow, TransactionStore,
@@ -12,7 +16,7 @@ use ottla_storage::{
 use super::{Group, MemoryGroups};
 
 /// The row and the partitions of each id.
-pub(super) type Transactions = SortedMap<Arc<str>, (TransactionRow, SortedSet<OffsetKey>)>;
+pub(super) type Transactions = BTreeMap<Arc<str>, (TransactionRow, BTreeSet<OffsetKey>)>;
 
 #[async_trait]
 impl TransactionStore for MemoryGroups {
@@ -73,7 +77,7 @@ impl TransactionStore for MemoryGroups {
     async fn pending_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, StateStoreError> {
         self.read(|groups| {
             let pending = groups.0.get(group).into_iter().flat_map(|group| &group.pending);
-            Vec::from_iter(SortedSet::from_iter(pending.map(|(_, row)| row.key)))
+            Vec::from_iter(BTreeSet::from_iter(pending.map(|(_, row)| row.key)))
         })
     }
 
@@ -82,7 +86,7 @@ impl TransactionStore for MemoryGroups {
             let pending = groups.0.iter().flat_map(|(name, group)| {
                 group.pending.iter().map(move |(id, _)| (name.to_string(), id.to_string()))
             });
-            Vec::from_iter(SortedSet::from_iter(pending))
+            Vec::from_iter(BTreeSet::from_iter(pending))
         })
     }
 }

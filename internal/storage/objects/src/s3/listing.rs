@@ -4,13 +4,15 @@
 //! without a sign. So no request has that parameter until the store has listed many keys in order. One answer that is out
 //! of order ends this trust. The test needs no writes, so a restore can use it too.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use object_store::{
     Error as StoreError, ObjectMeta,
     list::{PaginatedListOptions, PaginatedListStore},
 };
-use ottla_lean::SortedSet;
 use ottla_storage::{KeyPage, MoreKeys};
 use parking_lot::Mutex;
 
@@ -27,7 +29,7 @@ pub(super) struct KeyOrder {
     is_unsorted: AtomicBool,
     /// The top folders whose keys were in order. Keys that were also written in that order prove nothing about other
     /// folders, because the store may sort by time.
-    sorted_folders: Mutex<SortedSet<String>>,
+    sorted_folders: Mutex<BTreeSet<String>>,
 }
 
 /// The keys below `prefix` that follow `after`.
@@ -129,7 +131,7 @@ impl Query<'_> {
     /// `more` gets the token, if the answer has one.
     fn page_of(&self, answer: Answer, more: fn(String) -> MoreKeys) -> KeyPage {
         let keys = answer.objects.iter().map(|it| self.root.key(&it.location));
-        let keys = SortedSet::from_iter(keys.filter(|key| Some(key.as_str()) > self.after));
+        let keys = BTreeSet::from_iter(keys.filter(|key| Some(key.as_str()) > self.after));
         KeyPage { keys: keys.into_iter().collect(), more: answer.token.map_or(MoreKeys::None, more) }
     }
 }

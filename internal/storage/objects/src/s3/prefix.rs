@@ -1,13 +1,12 @@
 //! The calls that are the same for all stores: writing, reading, listing and deleting below a prefix.
 
-use std::{future::ready, ops::Range, time::Duration};
+use std::{collections::BTreeMap, future::ready, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::{
     Error as StoreError, GetOptions, GetResult, ObjectStore, PutOptions, PutPayload, path::Path,
 };
-use ottla_lean::SortedMap;
 use ottla_storage::{ObjectError, Revision};
 use tokio::time::sleep;
 
@@ -125,7 +124,7 @@ impl Prefix {
     }
 
     pub(super) async fn delete(&self, store: &dyn ObjectStore, keys: &[String]) -> Result<(), ObjectError> {
-        let mut left = SortedMap::from_iter(keys.iter().map(|key| (self.path(key), key)));
+        let mut left = BTreeMap::from_iter(keys.iter().map(|key| (self.path(key), key)));
         let mut results =
             store.delete_stream(stream::iter(Vec::from_iter(left.keys().cloned().map(Ok))).boxed());
         let mut refusal = None;

@@ -7,7 +7,6 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use object_store::CredentialProvider;
-use ottla_lean::task::spawn;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -83,7 +82,7 @@ impl<C: Send + Sync + 'static> CredentialProvider for Keeping<C> {
         };
         let Some(wait) = self.renewals.begin() else { return Ok(known) };
         let (source, last, renewals) = (self.source.clone(), self.last.clone(), self.renewals.clone());
-        let renewal = spawn(async move {
+        let renewal = tokio::spawn(async move {
             let renewed = match timeout(RENEWAL_MAX, source.get_credential()).await {
                 Ok(result) => result.map_err(|error| failed(error).to_string()),
                 Err(_) => Err(format!("no answer within {RENEWAL_MAX:?}")),

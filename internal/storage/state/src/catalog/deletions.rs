@@ -2,7 +2,6 @@
 
 use std::io;
 
-use ottla_lean::Erased;
 use ottla_records::{TimestampMs, TopicId};
 use rusqlite::Connection;
 
@@ -40,17 +39,17 @@ impl Catalog {
                 db.prepare_cached(&format!("SELECT key || ' ' || value FROM meta WHERE {IS_DELETION}"))?;
             let rows = select.query_map([], |row| row.get::<_, String>(0))?;
             let topics = rows.filter_map(|row| row.map(|row| parse(&row)).transpose()).take(max);
-            Ok(Erased::new(topics.collect::<Result<Vec<_>, _>>()?))
+            Ok(topics.collect::<Result<Vec<_>, _>>()?)
         };
-        self.transact(false, Box::new(read)).map(Erased::take)
+        self.transact(false, read)
     }
 
     pub fn forget_deletions(&self, topics: &[DeletedTopic]) -> io::Result<()> {
         let keys = Vec::from_iter(topics.iter().map(|topic| key(topic.id)));
         let delete = move |db: &Connection| {
-            keys.iter().try_for_each(|key| run(db, "DELETE FROM meta WHERE key = ?1", [key])).map(Erased::new)
+            keys.iter().try_for_each(|key| run(db, "DELETE FROM meta WHERE key = ?1", [key]))
         };
-        self.transact(true, Box::new(delete)).map(drop)
+        self.transact(true, delete)
     }
 }
 

@@ -12,7 +12,7 @@ mod rows;
 
 use std::{fmt, io, iter, ops::Range, sync::Arc};
 
-use ottla_lean::{Erased, task::block_thread_on};
+use ottla_budget::block_thread_on;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
@@ -143,9 +143,9 @@ impl Catalog {
     pub fn change(&self, base: u64, changes: Vec<CatalogChange>) -> io::Result<()> {
         let work = move |db: &Connection| {
             tables::create(db)?;
-            changes.iter().try_for_each(|it| changes::apply(db, base.cast_signed(), it)).map(Erased::new)
+            changes.iter().try_for_each(|it| changes::apply(db, base.cast_signed(), it))
         };
-        self.transact(true, Box::new(work)).map(drop)
+        self.transact(true, work)
     }
 
     /// Drops the rows that only earlier bases have, and releases the objects that have no pieces left.
@@ -239,14 +239,14 @@ impl Catalog {
     }
 
     fn read<T: Default + Send + Sync + 'static>(&self, work: impl Work<T>) -> io::Result<T> {
-        self.transact(false, if_tables_exist(work)).map(Erased::take)
+        self.transact(false, if_tables_exist(work))
     }
 
     fn write<T: Default + Send + Sync + 'static>(&self, work: impl Work<T>) -> io::Result<T> {
-        self.transact(true, if_tables_exist(work)).map(Erased::take)
+        self.transact(true, if_tables_exist(work))
     }
 
-    fn transact(&self, writes: bool, work: Box<dyn Work<Erased>>) -> io::Result<Erased> {
+    fn transact<T: Send + Sync + 'static>(&self, writes: bool, work: impl Work<T>) -> io::Result<T> {
         let failed = |error| match error {
             StateStoreError::DiskFull => io::ErrorKind::StorageFull.into(),
             error => io::Error::other(error),
@@ -273,12 +273,10 @@ impl ReadOnlyStateDb {
     /// The files that are only in the bucket.
     pub fn remote_files(&self) -> Result<Vec<CatalogFile>, StateError> {
         let read = if_tables_exist(|db| queries::files(db, "is_remote", [], usize::MAX));
-        read(&self.db).map(Erased::take).map_err(|failure| self.failed(failure))
+        read(&self.db).map_err(|failure| self.failed(failure))
     }
 }
 
-fn if_tables_exist<T: Default + Send + Sync + 'static>(work: impl Work<T>) -> Box<dyn Work<Erased>> {
-    Box::new(move |db: &Connection| {
-        Ok(Erased::new(if tables::exist(db)? { work(db)? } else { T::default() }))
-    })
+fn if_tables_exist<T: Default>(work: impl Work<T>) -> impl Work<T> {
+    move |db: &Connection| if tables::exist(db)? { work(db) } else { Ok(T::default()) }
 }

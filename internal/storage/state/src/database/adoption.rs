@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, ProducerInstance, TimestampMs, TopicId};
 use ottla_storage::{
     NewTopic, OffsetRow, QueueChange, SecurityChange, TopicRow, TopicState, TransactionChange, TransactionRow,
@@ -24,7 +23,7 @@ use super::{
 pub const PLACEHOLDER: TopicId = TopicId(*b"unfinishedimport");
 
 /// Committed offsets, by group.
-pub type GroupOffsets = SortedMap<String, Vec<OffsetRow>>;
+pub type GroupOffsets = BTreeMap<String, Vec<OffsetRow>>;
 
 /// Everything that an import adds besides logs.
 #[derive(Debug, Default)]

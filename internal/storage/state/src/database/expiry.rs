@@ -1,6 +1,7 @@
 //! Finds expired committed offsets, in SQL (KIP-211). [`Expiry`] defines the rule.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_records::{PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{Expirable, Expired, ExpiringGroups, Expiry, OffsetKey};
 use rusqlite::{Connection, OptionalExtension, params};
@@ -64,7 +65,7 @@ pub(super) fn expire(
     let (empty_since, topics) = match which {
         Expirable::OfMemberless if has_members => return Ok(expired),
         Expirable::OfMemberless => (empty_since, None),
-        Expirable::OfTopics(topics) => (None, Some(topics.iter().collect::<SortedSet<_>>())),
+        Expirable::OfTopics(topics) => (None, Some(topics.iter().collect::<BTreeSet<_>>())),
     };
     let mut select = db.prepare_cached(
         "SELECT id, partition_index, topic_number, committed_at, expires_at

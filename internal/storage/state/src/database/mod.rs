@@ -55,7 +55,7 @@ use std::{
     thread::JoinHandle,
 };
 
-use ottla_lean::{Erased, task::block_thread_on};
+use ottla_budget::block_thread_on;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Clock, Damage, FaultHandler, StateStoreError, TopicRow};
 use ottla_storage_files::{
@@ -357,11 +357,9 @@ impl StateDb {
     /// Like [`delete`](Self::delete), for the copier's own work. Its changes cause no cut, or an idle broker would never stop cutting.
     pub(crate) fn quietly<T: Send + Sync + 'static, W: Request<T>>(
         &self,
-        mut work: W,
+        work: W,
     ) -> impl Answer<T> + use<T, W> {
-        let work: Work = Box::new(move |db| work(db).map(Erased::new));
-        let answer = self.ask_erased(|queues| &queues.writer, Purpose::Deletion, true, work);
-        async { answer.await.map(Erased::take) }
+        self.send(|queues| &queues.writer, Purpose::Deletion, true, work)
     }
 
     /// Sends work that adds data to the writer. It fails on a full disk.
@@ -381,19 +379,19 @@ impl StateDb {
         &self,
         of: fn(&Queues) -> &Sender<Job>,
         purpose: Purpose,
-        mut work: W,
+        work: W,
     ) -> impl Answer<T> + use<T, W> {
-        let answer = self.ask_erased(of, purpose, false, Box::new(move |db| work(db).map(Erased::new)));
-        async { answer.await.map(Erased::take) }
+        self.send(of, purpose, false, work)
     }
 
-    fn ask_erased(
+    fn send<T: Send + Sync + 'static, W: Request<T>>(
         &self,
         of: fn(&Queues) -> &Sender<Job>,
         purpose: Purpose,
         is_quiet: bool,
-        work: Work,
-    ) -> impl Answer<Erased> + use<> {
+        mut work: W,
+    ) -> impl Answer<T> + use<T, W> {
+        let work: Work = Box::new(move |db| Ok(Box::new(work(db)?)));
         let (answer, answered) = oneshot::channel();
         if let Some(queues) = self.queues.lock().as_ref() {
             // If the thread has ended, the request is dropped, which answers it.
@@ -401,10 +399,11 @@ impl StateDb {
         }
         let faults = self.faults.clone();
         async move {
-            answered.await.unwrap_or_else(|_| {
+            let result = answered.await.unwrap_or_else(|_| {
                 let why = faults.first().unwrap_or_else(|| Arc::from("the state database was shut down"));
                 Err(StateStoreError::Failed(why))
-            })
+            })?;
+            Ok(*result.downcast().expect("a job returns the result of its own work"))
         }
     }
 }

@@ -16,7 +16,6 @@ use std::{
     },
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     GroupRow, MemberRow, OffsetKey, OffsetRow, PendingRecord, Route, RouteSummary, SchemaKey, SchemaRow,
@@ -179,7 +178,7 @@ impl ReadOnlyStateDb {
         let read = self.db.unchecked_transaction().map_err(RequestError::from);
         let read = read.and_then(|db| {
             let mut topics = topics::load(&db)?;
-            topics.lean_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+            topics.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
             Ok(Contents {
                 version: self.version,
                 cluster_id: stored_cluster_id(&db)?,

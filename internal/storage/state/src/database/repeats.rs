@@ -6,9 +6,8 @@
 //! A restart loses these times. A lost repeat came before the restart, and at most that delay after the stored time. So an
 //! offset expires only when one of these two bounds proves that its retention time is over.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_records::{PartitionIndex, TimestampMs};
 use ottla_storage::{Clock, Expiry, OffsetRow};
 use parking_lot::Mutex;
@@ -31,14 +30,14 @@ pub(super) struct Repeats {
 #[derive(Default)]
 struct KnownRepeats {
     /// An entry outlives a change or deletion of its row, because that transaction may be rolled back.
-    times: SortedMap<RowKey, TimestampMs>,
+    times: BTreeMap<RowKey, TimestampMs>,
     /// The monotonic time at which the times of repeats were last lost.
     lost_at: Option<Duration>,
 }
 
 impl Repeats {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        let known = KnownRepeats { times: SortedMap::new(), lost_at: Some(clock.monotonic()) };
+        let known = KnownRepeats { times: BTreeMap::new(), lost_at: Some(clock.monotonic()) };
         Self { clock: Some(clock), known: Mutex::new(known) }
     }
 
@@ -56,7 +55,7 @@ impl Repeats {
                 return false;
             }
             // This removes the entries of consumers that are gone. The others return with their next commit.
-            *known = KnownRepeats { times: SortedMap::new(), lost_at: Some(clock.monotonic()) };
+            *known = KnownRepeats { times: BTreeMap::new(), lost_at: Some(clock.monotonic()) };
         }
         known.times.insert(key, time);
         true

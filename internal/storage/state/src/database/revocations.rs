@@ -1,8 +1,7 @@
 //! Takes access away in a database that was restored to an earlier time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_storage::{
     ADMIN, ADMIN_NOTE, AclRow, NOTE_SETTING, PERMISSIONS_NOTE, REMOVALS_NOTE, SESSIONS_NOTE, SecurityChange,
     SecurityRows, SettingsOwner, StoredSettings, UserRow, note_owner,
@@ -58,7 +57,7 @@ impl AdoptingDb {
             // A name that was given to somebody else must not keep its old sessions either.
             let listed =
                 removed_between(db, note(&notes, REMOVALS_NOTE), note(&later.settings, REMOVALS_NOTE))?;
-            let ended = SortedSet::from_iter(listed.into_iter().chain(removed.clone()));
+            let ended = BTreeSet::from_iter(listed.into_iter().chain(removed.clone()));
             end_sessions(db, note(&notes, SESSIONS_NOTE), ended)?;
             Ok(removed)
         })
@@ -92,7 +91,7 @@ fn removed_between(
 }
 
 /// Lets the next MQTT server end the restored sessions of these users, in addition to those in the `stored` note.
-fn end_sessions(db: &Connection, stored: Option<&str>, users: SortedSet<String>) -> Result<(), RequestError> {
+fn end_sessions(db: &Connection, stored: Option<&str>, users: BTreeSet<String>) -> Result<(), RequestError> {
     if users.is_empty() {
         return Ok(());
     }
@@ -109,7 +108,7 @@ fn acl_changes(earlier: &[AclRow], later: &[AclRow]) -> Vec<SecurityChange> {
         earlier.iter().partition(|it| it.allows() && later.binary_search(it).is_err());
     let denies = later.iter().filter(|it| !it.allows());
     // With `allow.everyone.if.no.acl.found`, a resource that loses its last ACL would be open to everyone.
-    let mut unnamed = SortedMap::from_iter(removed.iter().map(|it| (resource(it), *it)));
+    let mut unnamed = BTreeMap::from_iter(removed.iter().map(|it| (resource(it), *it)));
     for acl in kept.into_iter().chain(denies.clone()) {
         unnamed.remove(&resource(acl));
     }
@@ -128,7 +127,7 @@ fn resource(acl: &AclRow) -> [&str; 3] {
     [&acl.resource_type, &acl.pattern_type, &acl.resource_name]
 }
 
-fn names(users: &[UserRow]) -> SortedSet<&str> {
+fn names(users: &[UserRow]) -> BTreeSet<&str> {
     users.iter().map(|it| &*it.name).collect()
 }
 

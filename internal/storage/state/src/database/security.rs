@@ -1,7 +1,6 @@
 //! The requests of the store of users, permissions and quotas in SQL. Each function does one request in the caller's
 //! transaction.
 
-use ottla_lean::LeanSort;
 use ottla_storage::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, UserRow};
 use rusqlite::{Connection, Row, params};
 
@@ -48,7 +47,7 @@ pub(super) fn load(db: &Connection) -> Result<SecurityRows, RequestError> {
         acls: db.prepare(acls)?.query_map([], acl)?.collect::<Result<_, _>>()?,
         quotas: db.prepare(quotas)?.query_map([], quota)?.collect::<Result<_, _>>()?,
     };
-    rows.acls.lean_sort();
+    rows.acls.sort();
     Ok(rows)
 }
 

@@ -1,6 +1,7 @@
 //! The requests of the transaction store in SQL. Each function does one request in the caller's transaction.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_records::{LeaderEpoch, Offset, Outcome, PartitionIndex, ProducerInstance, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, OffsetRow, TransactionChange, TransactionRow};
 use rusqlite::{Connection, Row, params};
@@ -150,7 +151,7 @@ fn end(db: &Connection, number: i64, outcome: Outcome) -> Result<(), RequestErro
     execute("DELETE FROM transaction_partitions WHERE transaction_number = ?1")?;
     let mut select =
         db.prepare_cached("SELECT group_number FROM pending_offsets WHERE transaction_number = ?1")?;
-    let groups: SortedSet<i64> = select.query_map([number], |row| row.get(0))?.collect::<Result<_, _>>()?;
+    let groups: BTreeSet<i64> = select.query_map([number], |row| row.get(0))?.collect::<Result<_, _>>()?;
     if groups.is_empty() {
         return Ok(());
     }

@@ -7,6 +7,7 @@
 //! the cost of a request. Requests are answered only after the commit has returned.
 
 use std::{
+    any::Any,
     sync::{
         Arc, OnceLock,
         mpsc::{Receiver, RecvTimeoutError, Sender},
@@ -14,7 +15,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::Erased;
 use ottla_storage::StateStoreError;
 use ottla_storage_files::{
     disk::{PendingWrites, Purpose},
@@ -51,12 +51,15 @@ pub(super) struct Job {
     /// Whether its changes can wait for a cut that other changes cause.
     pub(super) is_quiet: bool,
     pub(super) work: Work,
-    pub(super) result: Option<Result<Erased, RequestError>>,
-    pub(super) answer: oneshot::Sender<Result<Erased, StateStoreError>>,
+    pub(super) result: Option<Result<AnyResult, RequestError>>,
+    pub(super) answer: oneshot::Sender<Result<AnyResult, StateStoreError>>,
 }
 
+/// The result of a request. One queue carries requests with results of all types.
+type AnyResult = Box<dyn Any + Send>;
+
 /// The statements of a request.
-pub(super) type Work = Box<dyn FnMut(&Connection) -> Result<Erased, RequestError> + Send>;
+pub(super) type Work = Box<dyn FnMut(&Connection) -> Result<AnyResult, RequestError> + Send>;
 
 impl Job {
     /// Executes the request in a transaction and stores the result. It may be called again after a rollback.

@@ -1,8 +1,7 @@
 //! The losses of a salvage, and their description for the operator.
 
-use std::{fmt, path::PathBuf};
+use std::{collections::BTreeSet, fmt, path::PathBuf};
 
-use ottla_lean::SortedSet;
 use ottla_records::LogId;
 
 /// Each table, and what the loss of its rows means. The other tables have lines of their own.
@@ -48,7 +47,7 @@ pub(super) struct Losses {
     pub(super) renamed_topics: Vec<String>,
     pub(super) incomplete_topics: Vec<String>,
     /// The new logs that take the place of lost partitions.
-    pub(super) new_logs: SortedSet<LogId>,
+    pub(super) new_logs: BTreeSet<LogId>,
     /// Set if all topics get an empty `cleanup.policy`. Describes the replaced values.
     pub(super) earlier_policies: Option<Vec<String>>,
     pub(super) keeps_offsets: bool,

@@ -18,9 +18,8 @@ mod rows;
 mod topics;
 mod tree;
 
-use std::{fmt, path::Path};
+use std::{collections::BTreeSet, fmt, path::Path};
 
-use ottla_lean::SortedSet;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{AccessMark, IfMarked, TransactionRow};
 use ottla_storage_files::{
@@ -40,7 +39,7 @@ use crate::{
 };
 
 /// The logs that have a directory, or that the checkpoint or the write-ahead log refers to.
-pub type FoundLogs = SortedSet<LogId>;
+pub type FoundLogs = BTreeSet<LogId>;
 
 /// The content of the new database. Its [`Display`](fmt::Display) lists the losses, and what to do about them.
 pub struct Salvage {

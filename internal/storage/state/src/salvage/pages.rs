@@ -1,12 +1,12 @@
 //! Finds the newest intact version of each page in a database file and its journal.
 
 use std::{
+    collections::BTreeMap,
     io::{self, ErrorKind},
     path::Path,
     sync::Arc,
 };
 
-use ottla_lean::SortedMap;
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 use ottla_storage_files::disk::read_around_bad_blocks;
 
@@ -22,7 +22,7 @@ const NUMBER_IN_TRAILER: usize = PAGE - TRAILER + 16;
 /// The pages of a database that may be damaged or missing.
 #[derive(Default)]
 pub(super) struct Pages {
-    locations: SortedMap<u32, Location>,
+    locations: BTreeMap<u32, Location>,
     /// Whether the pages have checksums.
     pub(super) has_trailers: bool,
     /// The highest commit number anywhere.

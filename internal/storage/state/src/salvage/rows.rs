@@ -1,6 +1,7 @@
 //! Copies the intact rows of the old file into the tables of a new database.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use rusqlite::{Connection, ErrorCode, params_from_iter, types::Value};
 
 use super::{
@@ -176,8 +177,8 @@ fn copy_tree(
 }
 
 /// The root page of each table and index, and whether this list is certainly complete.
-fn roots(pages: &Pages, trees: &mut Trees<'_>) -> rusqlite::Result<(SortedMap<String, u32>, bool)> {
-    let (mut roots, mut is_whole) = (SortedMap::new(), true);
+fn roots(pages: &Pages, trees: &mut Trees<'_>) -> rusqlite::Result<(BTreeMap<String, u32>, bool)> {
+    let (mut roots, mut is_whole) = (BTreeMap::new(), true);
     let mut add = |row: Option<Row>| match row.as_ref().map(|row| &row.values[..]) {
         Some(
             [

@@ -1,8 +1,10 @@
 //! Puts the topics together from the intact rows, the topic list, and the logs on the disk.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, TopicRow, TopicState};
 use rusqlite::{Connection, Row};
@@ -44,17 +46,11 @@ pub(super) fn restore(
         add_listed(&mut known, list, found);
     }
     db.execute_batch("DELETE FROM topics; DELETE FROM partitions")?;
-    let mut new = NewTopics {
-        db,
-        losses,
-        next,
-        fillable: FILLED_MAX,
-        placed: SortedSet::new(),
-        names: SortedSet::new(),
-    };
+    let mut new =
+        NewTopics { db, losses, next, fillable: FILLED_MAX, placed: BTreeSet::new(), names: BTreeSet::new() };
     // If two topics have one name, the later one keeps it.
     let mut all = Vec::from_iter(known.topics.iter());
-    all.lean_sort_by_key(|(_, topic)| topic.logs.keys().next().copied());
+    all.sort_by_key(|(_, topic)| topic.logs.keys().next().copied());
     for (id, topic) in all.iter().rev().filter(|(_, topic)| !topic.is_deleted) {
         new.add_live(**id, topic)?;
     }
@@ -69,7 +65,7 @@ pub(super) fn restore(
         topics::mark_deleting(db, id)?;
     }
     for log in logs_of(false).chain(found.iter().filter(|_| is_uncertain)) {
-        let topic = ListedTopic { logs: SortedMap::from_iter([(*log, 0)]), ..ListedTopic::default() };
+        let topic = ListedTopic { logs: BTreeMap::from_iter([(*log, 0)]), ..ListedTopic::default() };
         new.add_live(generated_id(*log, *b"recovery"), &topic)?;
     }
     db.execute("INSERT OR REPLACE INTO meta VALUES ('next_log_id', ?1)", [new.next.cast_signed()])?;
@@ -135,8 +131,8 @@ struct NewTopics<'a> {
     /// How many more empty partitions may fill gaps.
     fillable: usize,
     /// The logs that have a topic.
-    placed: SortedSet<LogId>,
-    names: SortedSet<String>,
+    placed: BTreeSet<LogId>,
+    names: BTreeSet<String>,
 }
 
 impl NewTopics<'_> {
@@ -149,7 +145,7 @@ impl NewTopics<'_> {
     fn add_live(&mut self, id: TopicId, topic: &ListedTopic) -> Result<(), RequestError> {
         let (mut logs, fillable) = (Vec::new(), self.fillable);
         let mut by_index = Vec::from_iter(topic.logs.iter());
-        by_index.lean_sort_by_key(|(_, index)| **index);
+        by_index.sort_by_key(|(_, index)| **index);
         for (log, index) in by_index {
             if let Some(gap) = (*index as usize).checked_sub(logs.len()).filter(|gap| *gap <= self.fillable)
                 && self.place(*log)

@@ -1,6 +1,7 @@
 //! Reads rows from the b-tree pages of SQLite's file format. SQLite itself gives up at the first damaged page.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use rusqlite::types::Value;
 
 use super::pages::{FILE_HEADER, Pages, number_at};
@@ -21,7 +22,7 @@ pub(super) type Visit<'a> = &'a mut dyn FnMut(Option<Row>) -> rusqlite::Result<(
 /// Reads each page at most once, so that wrong page numbers cause no loop.
 pub(super) struct Trees<'a> {
     pages: &'a Pages,
-    reached: SortedSet<u32>,
+    reached: BTreeSet<u32>,
 }
 
 enum Item {
@@ -31,7 +32,7 @@ enum Item {
 
 impl<'a> Trees<'a> {
     pub(super) fn new(pages: &'a Pages) -> Self {
-        Self { pages, reached: SortedSet::new() }
+        Self { pages, reached: BTreeSet::new() }
     }
 
     /// Visits the rows of a tree in the order of their keys.

@@ -1,6 +1,7 @@
 //! The lines of the topic list. Each has its own CRC and only adds knowledge, so their order and repetitions do not matter.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{ORDER_VIEW, TopicRow, TopicState};
 
@@ -11,7 +12,7 @@ const SCHEMA_ID_STEP: u32 = 1000;
 /// The content of a topic list, or an addition to it.
 #[derive(Debug, Default)]
 pub struct TopicList {
-    pub topics: SortedMap<TopicId, ListedTopic>,
+    pub topics: BTreeMap<TopicId, ListedTopic>,
     pub facts: Facts,
     /// The id of the next new log when the file was created. `None` if a line may be lost.
     pub complete_below: Option<LogId>,
@@ -23,7 +24,7 @@ pub struct ListedTopic {
     /// The name of its view, if it is ordered.
     pub(crate) view: Option<String>,
     /// Each log with the index of its partition.
-    pub logs: SortedMap<LogId, u32>,
+    pub logs: BTreeMap<LogId, u32>,
     pub is_deleted: bool,
 }
 

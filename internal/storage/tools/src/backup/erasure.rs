@@ -4,7 +4,7 @@
 
 use std::{collections::HashMap, fs::File, io, path::Path, sync::Arc, time::Duration};
 
-use ottla_lean::task::block_thread_on;
+use ottla_budget::block_thread_on;
 use ottla_records::{BatchHeader, Marker, Offset, ProducerEpoch, ProducerId, ProducerInstance};
 use ottla_storage::{
     BLOCK, Clock, Disk, Log, LogSettings, ORDER_TOPIC, ORDER_VIEW, Produced, SettingsOwner, Stamp,

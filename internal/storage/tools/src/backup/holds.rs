@@ -2,8 +2,9 @@
 //!
 //! A running broker finds the same offsets in the engine's `queues/retention.rs`. A reader without a position keeps everything.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_health::retention::{WAIT_FOR_GROUPS, WAIT_FOR_QUEUES, elements, is_on};
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{Offset, PartitionIndex, TopicId};
 use ottla_storage::{OffsetKey, TopicRow, reader_position};
 use ottla_storage_state::{GroupPart, ReadOnlyStateDb, StateError};
@@ -15,17 +16,17 @@ const SCHEDULES: &str = "";
 /// The positions of the awaited readers.
 #[derive(Default)]
 pub(super) struct Holds {
-    committed: SortedMap<(String, OffsetKey), Offset>,
+    committed: BTreeMap<(String, OffsetKey), Offset>,
     /// The first unfinished jobs.
-    starts: SortedMap<(String, OffsetKey), Offset>,
+    starts: BTreeMap<(String, OffsetKey), Offset>,
     /// The share groups of the topics that wait for all of theirs.
-    queues: SortedMap<TopicId, SortedSet<String>>,
+    queues: BTreeMap<TopicId, BTreeSet<String>>,
 }
 
 impl Holds {
     pub(super) fn read(db: &ReadOnlyStateDb, topics: &[TopicRow]) -> Result<Self, StateError> {
         let mut holds = Self::default();
-        let named = SortedMap::from_iter(topics.iter().map(|topic| (topic.id, named_readers(topic))));
+        let named = BTreeMap::from_iter(topics.iter().map(|topic| (topic.id, named_readers(topic))));
         let is_named = |group: &str, topic| named.get(&topic).is_some_and(|it| it.contains(&group));
         let mut group = String::new();
         db.groups::<StateError>(|part| {
@@ -38,7 +39,7 @@ impl Holds {
             }
             Ok(())
         })?;
-        let waiting = SortedSet::from_iter(topics.iter().filter(|it| waits_for_queues(it)).map(|it| it.id));
+        let waiting = BTreeSet::from_iter(topics.iter().filter(|it| waits_for_queues(it)).map(|it| it.id));
         db.shares::<StateError>(|group, rows| {
             for row in rows {
                 let key = row.key.partition;
@@ -69,7 +70,7 @@ impl Holds {
 }
 
 /// The groups that a topic names, and its schedule.
-fn named_readers(topic: &TopicRow) -> SortedSet<&str> {
+fn named_readers(topic: &TopicRow) -> BTreeSet<&str> {
     let mut readers = elements(topic.settings.get(WAIT_FOR_GROUPS).map_or("", String::as_str));
     if topic.settings.get(SCHEDULE_TARGET).is_some_and(|target| !target.trim().is_empty()) {
         readers.insert(SCHEDULES);

@@ -4,6 +4,7 @@
 //! Segments of different moments do not fit together: a newer one may have lost the tombstone for a value in an older one.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File, Metadata},
     io::{self, ErrorKind},
     os::unix::fs::MetadataExt,
@@ -11,7 +12,6 @@ use std::{
     rc::Rc,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::Offset;
 use ottla_storage::Disk;
 use ottla_storage_files::segment::Part;
@@ -24,7 +24,7 @@ use super::{BackupError, error::failed, open_if_exists};
 const ATTEMPTS: u32 = 1000;
 
 /// The segments of a log, by base offset.
-pub(super) type PinnedLog = SortedMap<Offset, PinnedSegment>;
+pub(super) type PinnedLog = BTreeMap<Offset, PinnedSegment>;
 
 /// The files of a segment. The broker may still cut a large one after it has replaced it.
 pub(super) struct PinnedSegment(pub(super) Vec<PinnedFile>);

@@ -1,12 +1,11 @@
 //! Copies the segments of all logs.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fs,
     path::{Path, PathBuf},
 };
 
-use ottla_lean::SortedSet;
 use ottla_records::{LogId, Offset};
 use ottla_storage_files::{
     checkpoint::{Checkpoint, LogCheckpoint},
@@ -111,7 +110,7 @@ impl Backup<'_> {
         fs::create_dir_all(to).map_err(failed(to))?;
         let is_pinned = !pinned.is_empty();
         let mut is_whole = pinned.get(&active.base).is_none_or(|it| it.version().is_none());
-        let (mut left, mut cut_short) = (SortedSet::from_iter(pinned.keys().copied()), Vec::new());
+        let (mut left, mut cut_short) = (BTreeSet::from_iter(pinned.keys().copied()), Vec::new());
         for (base, segment) in pinned {
             is_whole &= self.copy_pinned(id, log, base, segment)?;
         }
@@ -177,8 +176,8 @@ impl Backup<'_> {
     }
 
     /// The segments up to the active one that were never cleaned. Notes whether the log has others.
-    fn uncleaned(&mut self, id: LogId, log: &LogCheckpoint) -> Result<SortedSet<Offset>, BackupError> {
-        let Some(active) = log.active else { return Ok(SortedSet::new()) };
+    fn uncleaned(&mut self, id: LogId, log: &LogCheckpoint) -> Result<BTreeSet<Offset>, BackupError> {
+        let Some(active) = log.active else { return Ok(BTreeSet::new()) };
         let mut paths = pinned::list(self.disk.as_ref(), &self.dirs(id)[0], active.base)?;
         let all = paths.len();
         paths.retain(|_, parts| !parts.contains_key(&Part::Cleaned));
@@ -237,6 +236,6 @@ fn copy_part(
 }
 
 /// The base offsets of the segments in a log's directory.
-fn bases(dir: &Path) -> Result<SortedSet<Offset>, BackupError> {
+fn bases(dir: &Path) -> Result<BTreeSet<Offset>, BackupError> {
     Ok(names(dir)?.iter().filter_map(|name| parse_name(name)).map(|(base, _)| base).collect())
 }

@@ -1,7 +1,7 @@
 //! Finds and copies the files of the write-ahead log that a broker may still write or reuse.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     fs::File,
     io::{self, Write},
     path::{Path, PathBuf},
@@ -9,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::BatchHeader;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use ottla_storage_files::{
@@ -143,7 +142,7 @@ pub(super) struct LiveFiles {
     /// The sequence of the first file.
     pub(super) first: u64,
     /// Their numbers and headers, by sequence.
-    found: SortedMap<u64, (u64, FileHeader)>,
+    found: BTreeMap<u64, (u64, FileHeader)>,
     /// The numbers of these files and of the sealed ones. A search skips them, so that it is quick even on a saturated disk.
     known: HashSet<u64>,
 }
@@ -151,7 +150,7 @@ pub(super) struct LiveFiles {
 impl LiveFiles {
     pub(super) fn new(dirs: [PathBuf; 2], checkpoint: &Checkpoint) -> Self {
         let known = checkpoint.sealed.iter().map(|file| file.number).collect();
-        Self { dirs, first: checkpoint.replay_from.max(1), found: SortedMap::new(), known }
+        Self { dirs, first: checkpoint.replay_from.max(1), found: BTreeMap::new(), known }
     }
 
     /// The highest sequence that was found, or 0.

@@ -1,8 +1,13 @@
 //! Checks a whole data directory. Reports each problem and its impact on a broker.
 
-use std::{collections::HashSet, fs, io::ErrorKind, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    fs,
+    io::ErrorKind,
+    path::Path,
+    sync::Arc,
+};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Access, Disk, FileKind, LogSettings, TopicState};
 use ottla_storage_files::{
@@ -91,9 +96,9 @@ struct Check<'a> {
 struct ExpectedLogs {
     known: KnownLogs,
     next_log: LogId,
-    intervals: SortedMap<LogId, u64>,
+    intervals: BTreeMap<LogId, u64>,
     /// The names of their partitions.
-    names: SortedMap<LogId, String>,
+    names: BTreeMap<LogId, String>,
 }
 
 impl Check<'_> {
@@ -156,7 +161,7 @@ impl Check<'_> {
         self.summary.groups = groups;
         self.summary.topics =
             contents.topics.iter().filter(|topic| topic.state == TopicState::Live).count() as u64;
-        let (mut intervals, mut names) = (SortedMap::new(), SortedMap::new());
+        let (mut intervals, mut names) = (BTreeMap::new(), BTreeMap::new());
         for topic in &contents.topics {
             let interval = topic.settings.get("index.interval.bytes").and_then(|bytes| bytes.parse().ok());
             let interval = interval.unwrap_or(u64::from(LogSettings::default().index_interval_bytes));
@@ -181,7 +186,7 @@ impl Check<'_> {
         &mut self,
         state: Option<&ExpectedLogs>,
         parts: &DataDirParts,
-    ) -> Result<Option<SortedMap<LogId, LogView>>, InspectError> {
+    ) -> Result<Option<BTreeMap<LogId, LogView>>, InspectError> {
         let (wal_dir, checkpoint_dir) = (self.dir.join("wal"), self.dir.join("checkpoint"));
         for dir in &parts.missing {
             self.refuses(dir, None, format!("it is missing or empty; {RESTORE_ALL}"));
@@ -223,7 +228,7 @@ impl Check<'_> {
                 logs.map(|(id, log)| (*id, RecoveringLog::from_checkpoint(log))).collect()
             }
         };
-        let views = SortedMap::from_iter(logs.into_iter().map(|(id, log)| (id, log.view)));
+        let views = BTreeMap::from_iter(logs.into_iter().map(|(id, log)| (id, log.view)));
         let files = SegmentFiles::new(self.disk.clone(), self.dir.join("logs"), crate::OPEN_FILES);
         files.sealed.set_list(&checkpoints.current().sealed);
         let mut live = views.iter().filter(|(id, _)| state.known.live.contains(id));
@@ -252,7 +257,7 @@ impl Check<'_> {
     fn logs(
         &mut self,
         state: Option<&ExpectedLogs>,
-        views: Option<&SortedMap<LogId, LogView>>,
+        views: Option<&BTreeMap<LogId, LogView>>,
     ) -> Result<(), InspectError> {
         let root = self.dir.join("logs");
         let mut seen = HashSet::new();
@@ -305,9 +310,9 @@ impl Check<'_> {
         id: LogId,
         dir: &Path,
         state: Option<&ExpectedLogs>,
-        views: Option<&SortedMap<LogId, LogView>>,
+        views: Option<&BTreeMap<LogId, LogView>>,
     ) -> Result<(), InspectError> {
-        let mut bases: SortedMap<Offset, HashSet<Part>> = SortedMap::new();
+        let mut bases: BTreeMap<Offset, HashSet<Part>> = BTreeMap::new();
         for name in self.disk.list(dir).map_err(unreadable(dir))? {
             match parse_name(&name) {
                 Some((base, part)) => {

@@ -3,13 +3,12 @@
 //! Damage elsewhere in a sealed file does no harm. The files are read in their order, because the batches of one log lie far apart.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     io::{self, ErrorKind},
     ops::Range,
     path::Path,
 };
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, Offset};
 use ottla_storage_files::{
     sealed::{Directory, SealedBatch, SealedFile, directory_path},
@@ -69,7 +68,7 @@ struct UnsortedCheck<'a> {
     name: &'a dyn Fn(LogId) -> String,
     report: &'a mut dyn FnMut(Problem),
     /// The offsets of each log that later files must hold.
-    unseen: SortedMap<LogId, Range<Offset>>,
+    unseen: BTreeMap<LogId, Range<Offset>>,
     /// The logs whose next offsets may lie in remote files without a local directory.
     may_skip: HashSet<LogId>,
 }
@@ -108,13 +107,13 @@ impl UnsortedCheck<'_> {
                 batches.push(batch);
             }
         }
-        batches.lean_sort_by_key(|batch| batch.at);
+        batches.sort_by_key(|batch| batch.at);
         Ok(batches)
     }
 
     /// Reads the batches that lie in this file, and returns their number. Adjacent damaged batches of a log count as one problem.
     fn file(&mut self, file: &SealedFile, batches: &[SealedBatch]) -> Result<u64, InspectError> {
-        let (path, mut damaged) = (wal::path(self.dir, file.number), SortedMap::new());
+        let (path, mut damaged) = (wal::path(self.dir, file.number), BTreeMap::new());
         let batches = batches.iter().filter(|batch| batch.file == file.sequence);
         for batch in batches.clone() {
             if let Err(error) = read_sealed(self.files, *batch) {

@@ -9,7 +9,6 @@ use std::{
 
 use bytes::Bytes;
 use ottla_budget::RecordWorkers;
-use ottla_lean::SortedMap;
 use ottla_records::{
     BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, RecordBatch, TimestampMs,
 };
@@ -60,7 +59,7 @@ pub struct StoredData {
     pub has_remote_files: bool,
     files: SegmentFiles,
     db: ReadOnlyStateDb,
-    logs: SortedMap<LogId, RecoveringLog>,
+    logs: BTreeMap<LogId, RecoveringLog>,
     producers: Producers,
     _lock: Option<DirLock>,
 }
@@ -108,7 +107,7 @@ impl StoredData {
             return Err(LocalStorageError::PartsMissing { dir: dir.into(), missing }.into());
         } else {
             // No broker has started here yet, but there may be users.
-            (0, false, SortedMap::new(), Producers::new(1))
+            (0, false, BTreeMap::new(), Producers::new(1))
         };
         contents.topics.retain(|topic| topic.state == TopicState::Live);
         let mut committed = Vec::new();

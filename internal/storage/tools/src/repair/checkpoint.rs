@@ -2,7 +2,6 @@
 
 use std::{io::ErrorKind, path::Path};
 
-use ottla_lean::LeanSort;
 use ottla_storage::{Access, Disk, FileKind};
 use ottla_storage_files::checkpoint::{self, Checkpoint, salvage_frames};
 
@@ -16,7 +15,7 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<(Checkpoint, bool), Re
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
         names => names.map_err(failed(dir))?.iter().filter_map(|name| checkpoint::number_of(name)).collect(),
     };
-    numbers.lean_sort();
+    numbers.sort();
     let (mut content, mut is_whole) = (Checkpoint::default(), false);
     for number in numbers {
         let path = checkpoint::path(dir, number);

@@ -1,9 +1,8 @@
 //! Writes the batches that take the place of lost ones.
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset};
 use ottla_storage::gaps::{empty_batches, gap_batches};
 
@@ -34,10 +33,11 @@ pub(super) fn cover(
 /// The restored batches of a log and these markers, as far as they lie in a range.
 pub(super) fn restored(
     log: &LogPlan,
-    markers: &SortedMap<Offset, RestoredMarker>,
+    markers: &BTreeMap<Offset, RestoredMarker>,
     LostRange { from, next }: LostRange,
     epoch: LeaderEpoch,
-) -> SortedMap<Offset, Bytes> {
-    let markers = markers.range(from..next).map(|(at, marker)| (*at, marker.to_batch(*at, epoch)));
-    log.restored.range(from..next).map(|(at, batch)| (*at, batch.to_batch(epoch))).chain(markers).collect()
+) -> BTreeMap<Offset, Bytes> {
+    let lost = from..next.max(from);
+    let markers = markers.range(lost.clone()).map(|(at, marker)| (*at, marker.to_batch(*at, epoch)));
+    log.restored.range(lost).map(|(at, batch)| (*at, batch.to_batch(epoch))).chain(markers).collect()
 }

@@ -4,9 +4,8 @@
 //! Kafka. Clients skip it, and every other record keeps its offset. The end of the log never moves back:
 //! otherwise new records would get offsets that consumers have already passed. If the end is unknown, it moves far ahead.
 
-use std::{ops::Range, slice};
+use std::{collections::BTreeMap, ops::Range, slice};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::gaps::{EMPTY_OFFSETS_MAX, SKIPPED_OFFSETS};
 use ottla_storage_files::{
@@ -112,7 +111,7 @@ pub(super) struct LogPlan {
     /// The offset after the last segment that is only in the bucket. The recorded transactions before it stay as they are.
     pub(super) remote_end: Offset,
     /// The `.cleaned` files to write, by base offset.
-    pub(super) new_cleaned: SortedMap<Offset, Cleaned>,
+    pub(super) new_cleaned: BTreeMap<Offset, Cleaned>,
     /// The segments that stay, by base offset.
     kept: Vec<(Offset, Source)>,
     /// Segments that stay, but that the checkpoint does not record as durable.
@@ -127,7 +126,7 @@ pub(super) struct LogPlan {
     /// The lost ranges from the log start on.
     pub(super) lost: Vec<LostRange>,
     /// The damaged batches that come back from the other topic of an ordered pair. They do not count as lost.
-    pub(super) restored: SortedMap<Offset, RestoredBatch>,
+    pub(super) restored: BTreeMap<Offset, RestoredBatch>,
     /// The producers in the checkpoint account for all batches before this offset.
     pub(super) state_end: Offset,
     /// Producers that last wrote before this offset may have written lost batches.
@@ -230,7 +229,7 @@ impl LogPlan {
             new_segments: Vec::new(),
             cleaned_end,
             remote_end,
-            new_cleaned: SortedMap::new(),
+            new_cleaned: BTreeMap::new(),
             kept: Vec::from_iter(kept_active),
             unsynced: Vec::new(),
             active,
@@ -239,7 +238,7 @@ impl LogPlan {
             epochs,
             transactions: TransactionPlan { saved: saved.transactions, ..TransactionPlan::default() },
             lost: Vec::new(),
-            restored: SortedMap::new(),
+            restored: BTreeMap::new(),
             state_end: saved.state_end,
             producers_from: Offset::ZERO,
             may_lack_end: false,
@@ -336,7 +335,7 @@ impl LogPlan {
     }
 
     /// The pieces of all segments after the repair, by base offset.
-    pub(super) fn segments(&self) -> SortedMap<Offset, &[Source]> {
+    pub(super) fn segments(&self) -> BTreeMap<Offset, &[Source]> {
         let kept = self.kept.iter().map(|(base, source)| (*base, slice::from_ref(source)));
         kept.chain(self.new_segments.iter().map(|it| (it.base, it.sources.as_slice()))).collect()
     }
@@ -405,7 +404,7 @@ impl LogPlan {
         };
         for source in sources {
             let &Source::Lost(LostRange { mut from, next }) = source else { continue };
-            for (base, batch) in self.restored.range(from..next) {
+            for (base, batch) in self.restored.range(from..next.max(from)) {
                 add(from, *base);
                 from = batch.header.next_offset();
             }

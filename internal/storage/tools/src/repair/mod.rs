@@ -29,7 +29,7 @@ mod wal_batches;
 mod wal_files;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt, fs,
     io::ErrorKind,
     mem,
@@ -38,7 +38,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
     BLOCK, Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SettingsOwner, SystemClock,
@@ -277,7 +276,7 @@ fn find_plan(
 /// The logs according to the state database.
 struct Topics<'a> {
     known: KnownLogs,
-    logs: SortedMap<LogId, Partition>,
+    logs: BTreeMap<LogId, Partition>,
     /// The offsets that groups and schedules have reached in each log.
     committed: HashMap<LogId, Vec<Offset>>,
     ordered: Vec<OrderedPair>,
@@ -311,7 +310,7 @@ fn damaged_topics(
     mut topics: Vec<TopicRow>,
     logs: &[LogPlan],
 ) -> Result<Vec<TopicRow>, StateError> {
-    let damaged = SortedSet::from_iter(logs.iter().filter(|log| log.has_lost()).map(|log| log.id));
+    let damaged = BTreeSet::from_iter(logs.iter().filter(|log| log.has_lost()).map(|log| log.id));
     topics.retain(|topic| topic.logs.iter().any(|log| damaged.contains(log)));
     let (changed, configured) = (state.settings()?, state.configured()?);
     let brokers = [

@@ -7,7 +7,6 @@
 use std::{io, iter::Peekable, path::Path};
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{Access, Disk, FileKind};
 use ottla_storage_files::{
@@ -201,7 +200,7 @@ impl Sealer<'_> {
     fn write_directory(&mut self) -> io::Result<()> {
         let Some(number) = self.files.last().map(|last| last.directory) else { return Ok(()) };
         let file = self.disk.open(&directory_path(self.dir, number), Access::CreateNew, FileKind::Cached)?;
-        self.entries.lean_sort_by_key(|batch| (batch.log, batch.base));
+        self.entries.sort_by_key(|batch| (batch.log, batch.base));
         Directory { file, number }.write(&mut self.entries.drain(..))
     }
 }

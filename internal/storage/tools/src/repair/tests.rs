@@ -2,7 +2,7 @@
 //! begin again, or it is finished, and the files are the same as without the interruption.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     fs,
     io::IoSlice,
     path::{Path, PathBuf},
@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, BatchHeader, LogId, NewRecord, TimestampMs};
 use ottla_storage::{
     Access, Appender, BLOCK, Disk, FileKind, Log, LogSettings, Produced, SeededRandom, Stamp, SystemClock,
@@ -128,7 +127,7 @@ fn filled(batches: u64, checkpoint_interval: Duration) -> Image {
 }
 
 /// The bytes of each file.
-fn files(image: &Image) -> SortedMap<PathBuf, Vec<u8>> {
+fn files(image: &Image) -> BTreeMap<PathBuf, Vec<u8>> {
     let content =
         |(path, node): (&PathBuf, &Option<usize>)| Some((path.clone(), image.contents[&(*node)?].clone()));
     image.names.iter().filter_map(content).collect()
@@ -171,7 +170,7 @@ fn check_failures(damaged: &Image) {
             repair(&disk);
             // After a full disk, the second attempt to create a file of the write-ahead log has another number.
             let is_compared = |path: &Path| result.is_err() || !path.starts_with("/data/wal");
-            let compared = |files: &SortedMap<PathBuf, Vec<u8>>| -> Vec<_> {
+            let compared = |files: &BTreeMap<PathBuf, Vec<u8>>| -> Vec<_> {
                 files.clone().into_iter().filter(|(path, _)| is_compared(path)).collect()
             };
             let found = files(&disk.image());

@@ -1,7 +1,8 @@
 //! The part of a log's plan that concerns its transactions.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{
     LeaderEpoch, Offset, Outcome, ProducerInstance, TimestampMs,
     control::{abort_batch, commit_batch},
@@ -18,7 +19,7 @@ pub(super) struct TransactionPlan {
     /// The segments whose `.txnindex` is missing or damaged.
     pub(super) damaged: Vec<Offset>,
     /// The markers that take the place of lost offsets.
-    pub(super) markers: SortedMap<Offset, RestoredMarker>,
+    pub(super) markers: BTreeMap<Offset, RestoredMarker>,
     pub(super) unknown_outcomes: Vec<UnknownOutcome>,
 }
 

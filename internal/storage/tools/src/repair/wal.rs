@@ -4,12 +4,12 @@
 //! never gets another batch at the same offset, so an old copy is as good as a new one.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io::{self, ErrorKind},
     path::Path,
     sync::Arc,
 };
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, ProducerId, TimestampMs, TimestampType};
 use ottla_storage::{Access, Disk, FileKind, Producers};
 use ottla_storage_files::{
@@ -64,17 +64,17 @@ impl LogRecords {
 /// The intact parts of the write-ahead log.
 #[derive(Debug)]
 pub(super) struct SavedWal {
-    pub(super) logs: SortedMap<LogId, LogRecords>,
+    pub(super) logs: BTreeMap<LogId, LogRecords>,
     /// The last record, if it is incomplete and not known to be durable. A start takes it for one that was never acknowledged. But it may also
     /// be damaged.
-    pub(super) torn: SortedMap<LogId, LogRecords>,
+    pub(super) torn: BTreeMap<LogId, LogRecords>,
     /// The producers of the checkpoint, brought up to date.
     pub(super) producers: Producers,
     /// The number of a WAL record, if others before it are missing without a trace of their content. A log without a
     /// later record may have lost its last batches.
     pub(super) gap: Option<u64>,
     /// The markers that are the last transactional batches of their producers, in the files that a start needs.
-    pub(super) last_markers: SortedMap<ProducerId, WalBatch>,
+    pub(super) last_markers: BTreeMap<ProducerId, WalBatch>,
     /// The largest leader epoch.
     pub(super) epoch: i32,
     pub(super) files: OldFiles,
@@ -87,7 +87,7 @@ pub(super) struct SavedWal {
 pub(super) struct OldFiles {
     pub(super) all: Arc<[FoundFile]>,
     /// The indexes of the files with damage, or with a record that does not count.
-    pub(super) damaged: SortedSet<usize>,
+    pub(super) damaged: BTreeSet<usize>,
     /// The highest number of any record.
     pub(super) last_lsn: u64,
     /// Whether the repair leaves the batches in their files, and seals these.
@@ -115,8 +115,8 @@ pub(super) fn read(
         return Ok(SavedWal::new(checkpoint, max_producers, Some(u64::MAX)));
     };
     let files = wal_files::list(disk, dir, &names, &checkpoint.sealed)?;
-    let listed = SortedSet::from_iter(checkpoint.sealed.iter().map(|file| file.directory));
-    let directories = SortedSet::from_iter(
+    let listed = BTreeSet::from_iter(checkpoint.sealed.iter().map(|file| file.directory));
+    let directories = BTreeSet::from_iter(
         names.iter().filter_map(|name| directory_number(name)).chain(listed.iter().copied()),
     );
     let is_needed = |file: &FoundFile| file.header.sequence >= checkpoint.replay_from;
@@ -205,11 +205,11 @@ impl SavedWal {
             .flat_map(|(id, log)| log.transactions.open.iter().map(|open| (*id, open.producer.id)));
         let producers = Producers::from_entries(entries, pinned, max_producers);
         Self {
-            logs: SortedMap::new(),
-            torn: SortedMap::new(),
+            logs: BTreeMap::new(),
+            torn: BTreeMap::new(),
             producers,
             gap,
-            last_markers: SortedMap::new(),
+            last_markers: BTreeMap::new(),
             epoch: 0,
             files: OldFiles::default(),
             lacks_directory: false,

@@ -1,13 +1,13 @@
 //! The intact batches of one log in the write-ahead log. Sealed files can hold many millions, so each takes about 8 bytes of memory.
 
 use std::{
+    collections::BTreeMap,
     io::{self, ErrorKind},
     iter,
     ops::Range,
     sync::Arc,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, batch::HEADER_SIZE};
 
 use super::wal_files::FoundFile;
@@ -55,7 +55,7 @@ impl WalBatch {
 
 /// Batches by offset. They do not overlap.
 #[derive(Debug, Default)]
-pub(super) struct WalBatches(SortedMap<Offset, Chunk>);
+pub(super) struct WalBatches(BTreeMap<Offset, Chunk>);
 
 impl WalBatches {
     /// Adds a batch. It replaces the batches with any of its offsets.

@@ -1,13 +1,13 @@
 //! Finds the files of a damaged write-ahead log. There can be thousands, so none stays open.
 
 use std::{
+    collections::BTreeMap,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use bytes::Bytes;
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use ottla_storage_files::{
     sealed::SealedFile,
@@ -61,7 +61,7 @@ pub(super) fn list(
     sealed: &[SealedFile],
 ) -> Result<Arc<[FoundFile]>, RepairError> {
     let (sequences, mut files) =
-        (SortedMap::from_iter(sealed.iter().map(|it| (it.number, it.sequence))), Vec::new());
+        (BTreeMap::from_iter(sealed.iter().map(|it| (it.number, it.sequence))), Vec::new());
     for (number, path) in names.iter().filter_map(|name| Some((number_of(name)?, dir.join(name)))) {
         let file = disk.open(&path, Access::Read, FileKind::Cached).map_err(failed(&path))?;
         let file_len = file.len().map_err(failed(&path))?.min(LONGEST_FILE);
@@ -89,7 +89,7 @@ pub(super) fn list(
             };
         files.push(FoundFile { disk: disk.clone(), path, number, header, has_intact_header, is_proven });
     }
-    files.lean_sort_by_key(|file| file.header.sequence);
+    files.sort_by_key(|file| file.header.sequence);
     Ok(files.into())
 }
 

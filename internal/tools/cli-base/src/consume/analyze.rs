@@ -1,7 +1,6 @@
 //! `ottla topic analyze`: sizes, keys, and the skew between partitions.
 
 use ottla_client::consumer::Record;
-use ottla_lean::boxed;
 use ottla_search::{Analysis, Encoding, Report};
 
 use super::{Sink, decode, matching, read_all};
@@ -49,7 +48,6 @@ impl Sink for Counter {
 }
 
 /// Reads the committed records to the end, and prints the report.
-#[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     let Flags { topic, from, key_as } = flags;
     let partitions = lookup::partitions(&lookup::topic(&context.admin().await?, &topic).await?, &[])?;

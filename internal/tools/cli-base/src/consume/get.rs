@@ -6,7 +6,6 @@
 use std::{ops::Range, slice};
 
 use ottla_client::{Admin, consumer::Record};
-use ottla_lean::boxed;
 use ottla_schema::ProtobufChoice;
 use ottla_search::{Encoding, Key, STRAY_KEY_WARNING};
 
@@ -86,7 +85,6 @@ impl Sink for Last<'_> {
 }
 
 /// Prints the last committed record of a key. A missing or deleted key is a failure.
-#[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     let Flags { topic, key: text, partition, format, key_as, value_as, protobuf_as, schema_registry } = flags;
     let reading =

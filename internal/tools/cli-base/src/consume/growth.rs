@@ -2,8 +2,8 @@
 
 use std::thread;
 
+use futures_lite::future::block_on;
 use ottla_client::Admin;
-use ottla_lean::task::block_thread_on;
 use regex_lite::Regex;
 use tokio::sync::mpsc;
 
@@ -58,7 +58,7 @@ impl Choice {
     fn repeat(&self, lookups: &mpsc::Sender<Vec<Partition>>) {
         loop {
             thread::sleep(CHECK_INTERVAL);
-            if lookups.blocking_send(block_thread_on(self.partitions()).unwrap_or_default()).is_err() {
+            if lookups.blocking_send(block_on(self.partitions()).unwrap_or_default()).is_err() {
                 return;
             }
         }

@@ -24,7 +24,6 @@ use ottla_client::{
     Error,
     consumer::{Event, Record},
 };
-use ottla_lean::boxed;
 
 use ottla_schema::ProtobufChoice;
 use ottla_search::Encoding;
@@ -155,7 +154,6 @@ impl Sink for &mut dyn FnMut(&Record) -> Result {
 }
 
 /// Calls `each` with all committed records that a topic has now.
-#[boxed(?Send)]
 pub async fn for_each(topic: &str, mut each: &mut dyn FnMut(&Record) -> Result, context: &Context) -> Result {
     let flags = Flags {
         topics: vec![topic.into()],
@@ -175,7 +173,6 @@ async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, con
 }
 
 /// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
-#[boxed(?Send)]
 pub async fn run(mut flags: Flags, context: &Context) -> Result {
     if flags.ordered {
         flags.viewed = flags.topics.first().cloned();
@@ -196,7 +193,6 @@ pub struct Printed {
 }
 
 /// [`run`] without `--ordered` and `--share`.
-#[boxed(?Send)]
 pub async fn print_topics(flags: &Flags, context: &Context) -> Result<Printed> {
     let mut output = Output::new(flags, context)?;
     let mut source = Source::open(flags, context).await?;

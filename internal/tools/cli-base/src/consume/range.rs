@@ -1,7 +1,8 @@
 //! Finds the partitions to read, and the offsets at which each starts and stops.
 
+use std::collections::BTreeMap;
+
 use ottla_client::{Admin, Kafka};
-use ottla_lean::SortedMap;
 use regex_lite::Regex;
 
 use super::Flags;
@@ -26,7 +27,7 @@ pub struct Range {
 }
 
 /// Looks up the range of each chosen partition.
-pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<SortedMap<Partition, Range>> {
+pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<BTreeMap<Partition, Range>> {
     let admin = &kafka.admin();
     let names = match &flags.include {
         Some(pattern) => match matching(admin, &whole_name(pattern)?).await? {

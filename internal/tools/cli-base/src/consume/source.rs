@@ -4,6 +4,7 @@
 //! ends at a later record, and at the end of its log.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     slice,
     time::{Duration, Instant},
 };
@@ -13,7 +14,6 @@ use ottla_client::{
     admin::ConfigResource,
     consumer::{Event, Rebalance, Record, StartAt},
 };
-use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
     Flags,
@@ -38,12 +38,12 @@ pub struct Source {
     reader: Reader,
     pub admin: Admin,
     pub transfers: SlowTransfers,
-    ranges: SortedMap<Partition, Range>,
+    ranges: BTreeMap<Partition, Range>,
     growth: Option<Growth>,
     /// The partitions that have appeared since the start. They have no range.
-    added: SortedSet<Partition>,
+    added: BTreeSet<Partition>,
     /// The partitions that have not reached `--until`. `None` without that flag.
-    unfinished: Option<SortedSet<Partition>>,
+    unfinished: Option<BTreeSet<Partition>>,
     /// The partition of the last record, and its limit. This saves a lookup for each record.
     current: Option<(Partition, i64)>,
     /// The number of records before `--until` so far.
@@ -126,7 +126,7 @@ impl Source {
             unfinished: flags.until.map(|_| ranges.keys().cloned().collect()),
             ranges,
             growth: Growth::of(flags, kafka.admin())?,
-            added: SortedSet::new(),
+            added: BTreeSet::new(),
             current: None,
             admitted: 0,
             has_from: flags.from.is_some(),
@@ -163,7 +163,7 @@ impl Source {
 
     /// Whether all partitions have reached `--until`.
     pub fn has_ended(&self) -> bool {
-        self.unfinished.as_ref().is_some_and(SortedSet::is_empty)
+        self.unfinished.as_ref().is_some_and(BTreeSet::is_empty)
     }
 
     /// Whether any partition is assigned.
@@ -220,7 +220,7 @@ impl Source {
         let partitions = Vec::from_iter(self.ranges.keys().cloned());
         let Ok(ends) = Position::End.offsets(&self.admin, &partitions).await else { return };
         let grown = self.ranges.iter().zip(ends).filter(|((_, range), end)| *end > range.until);
-        for topic in SortedSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
+        for topic in BTreeSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
             let described =
                 self.admin.describe_named_configs([ConfigResource::topic(&**topic)], &[POLICY]).await;
             if let Ok([(_, Ok(settings))]) = described.as_deref()

@@ -1,7 +1,6 @@
 //! Recognises input that is not the lines of text for which `produce` takes it, and delays that have no effect.
 
 use ottla_client::{Admin, Record, admin::ConfigResource};
-use ottla_lean::boxed;
 
 use super::Flags;
 use crate::{lookup::SCHEDULE_TARGET, terminal};
@@ -38,7 +37,6 @@ pub fn delay_header(record: &Record) -> Option<&str> {
 }
 
 /// Says nothing if the user may not read the topic's settings.
-#[boxed(?Send)]
 pub async fn warn_unless_scheduled(admin: &Admin, topic: &str, header: &str) {
     let described = admin.describe_named_configs([ConfigResource::topic(topic)], &[SCHEDULE_TARGET]).await;
     if let Ok([(_, Ok(settings))]) = described.as_deref()

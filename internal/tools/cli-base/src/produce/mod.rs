@@ -24,7 +24,6 @@ use ottla_client::{
     Kafka,
     producer::{CommitError, Transaction},
 };
-use ottla_lean::boxed;
 
 use self::{
     input::{Next, Splitter},
@@ -130,7 +129,6 @@ pub struct ConsoleSyntax {
 }
 
 /// Sends the input up to its end or the first failure, and reports the outcomes.
-#[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     if let Some(directory) = &flags.spool {
         if flags.tee || !flags.files.is_empty() {

@@ -8,7 +8,6 @@ use std::{
 
 use bytes::Bytes;
 use ottla_client::{Admin, ErrorKind};
-use ottla_lean::LeanSort;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -108,7 +107,7 @@ impl BrokerRegistry {
         }
         let cluster = self.admin.describe_cluster().await.map_err(|error| Refusal::Failed(error.into()))?;
         let mut brokers = Vec::from_iter(cluster.brokers.iter().map(|it| it.id));
-        brokers.lean_sort_by_key(|it| *it == preferred);
+        brokers.sort_by_key(|it| *it == preferred);
         for broker in brokers {
             answer = self.ask(broker, call).await;
             if !answer.as_ref().is_err_and(Refusal::is_about_broker) {

@@ -1,9 +1,11 @@
 //! The facts that a program or a URL gets with a job, and the outcomes of an attempt.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ottla_client::consumer::Record;
-use ottla_lean::{SortedMap, SortedSet};
 use serde_json::json;
 
 /// How much of the end of an error output a dead letter gets.
@@ -45,7 +47,7 @@ pub struct Fault {
 
 impl Job {
     /// The job's variables or HTTP headers, without their prefix. The names have only capitals, digits and underscores.
-    pub fn facts(&self) -> SortedMap<String, String> {
+    pub fn facts(&self) -> BTreeMap<String, String> {
         let (mut facts, omitted) = self.headers();
         facts.insert("TOPIC".into(), self.record.topic().to_string());
         facts.insert("PARTITION".into(), self.record.partition().to_string());
@@ -69,8 +71,8 @@ impl Job {
     }
 
     /// The last header of a name counts. Also returns the names of the headers that the job does not get.
-    fn headers(&self) -> (SortedMap<String, String>, SortedSet<String>) {
-        let (mut headers, mut omitted, mut bytes) = (SortedMap::new(), SortedSet::new(), 0);
+    fn headers(&self) -> (BTreeMap<String, String>, BTreeSet<String>) {
+        let (mut headers, mut omitted, mut bytes) = (BTreeMap::new(), BTreeSet::new(), 0);
         let plain = |it: char| if it.is_ascii_alphanumeric() { it.to_ascii_uppercase() } else { '_' };
         for header in self.record.headers() {
             let name = String::from_iter("HEADER_".chars().chain(header.name.chars().map(plain)));
@@ -113,7 +115,7 @@ pub fn unstarted_note(offset: i64, reason: &str) -> Vec<u8> {
 }
 
 /// Joins names with commas. The list ends with `...` if it lacks space for some.
-fn short_list(names: &SortedSet<String>) -> String {
+fn short_list(names: &BTreeSet<String>) -> String {
     let (mut bytes, mut listed) = (0, Vec::new());
     for name in names.iter().filter(|it| it.len() < TEXT_BYTES_MAX) {
         bytes += name.len() + 1;

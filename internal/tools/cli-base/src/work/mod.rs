@@ -19,7 +19,6 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use ottla_client::{Admin, Error, ErrorKind, ShareConsumer, consumer::ShareRecord};
-use ottla_lean::boxed;
 use serde_json::Value;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -81,7 +80,6 @@ struct Worker<'a> {
 }
 
 /// Runs jobs until a signal, `--idle` or a failure of the worker. Then it finishes the running jobs, and leaves the group.
-#[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     let handler = match &flags.url {
         Some(url) => Handler::Endpoint(Endpoint::new(url, &flags)?),

@@ -1,6 +1,7 @@
 //! Splits TOML into sections with flat keys, and remembers their lines. No error repeats a value, because it may be a password.
 
-use ottla_lean::{LeanSort, SortedMap};
+use std::collections::BTreeMap;
+
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -17,7 +18,7 @@ pub struct Section {
     /// Empty in a list of sections.
     pub name: String,
     pub line: usize,
-    pub fields: SortedMap<String, Field>,
+    pub fields: BTreeMap<String, Field>,
 }
 
 /// The value of a key.
@@ -112,7 +113,7 @@ impl<'a> Document<'a> {
 
     /// Takes the sections `[KIND.NAME]`.
     pub fn named(&mut self, kind: &str) -> Vec<Section> {
-        let (form, mut sections, mut lines) = (format!("[{kind}.NAME]"), Vec::new(), SortedMap::new());
+        let (form, mut sections, mut lines) = (format!("[{kind}.NAME]"), Vec::new(), BTreeMap::new());
         for at in 0..self.parts.len() {
             let Some(all) = self.take(at, kind) else { continue };
             for (name, value) in self.table(&all, &form).into_iter().flatten() {
@@ -161,7 +162,7 @@ impl<'a> Document<'a> {
 
     /// The mistakes in the order of their lines.
     pub fn into_mistakes(mut self) -> Vec<Failure> {
-        self.mistakes.lean_sort_by_key(|it| it.0);
+        self.mistakes.sort_by_key(|it| it.0);
         self.mistakes.into_iter().map(|it| it.1).collect()
     }
 
@@ -188,13 +189,13 @@ impl<'a> Document<'a> {
         form: &str,
     ) -> Option<Section> {
         let (table, before) = (self.table(value, form)?, self.mistakes.len());
-        let mut section = Section { name: name.into(), line, fields: SortedMap::new() };
+        let mut section = Section { name: name.into(), line, fields: BTreeMap::new() };
         self.flatten("", table, &mut section.fields);
         (self.mistakes.len() == before).then_some(section)
     }
 
     /// Joins the names of nested tables, which is how TOML reads `retention.ms`.
-    fn flatten(&mut self, prefix: &str, table: &DeTable<'a>, fields: &mut SortedMap<String, Field>) {
+    fn flatten(&mut self, prefix: &str, table: &DeTable<'a>, fields: &mut BTreeMap<String, Field>) {
         for (key, value) in table {
             let (line, key) = (self.line(key), format!("{prefix}{}", key.get_ref()));
             let is_heading =

@@ -1,5 +1,7 @@
 //! `ottla apply --export`. The text is sorted and has no times or ids, so equal clusters give equal files.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_cli_base::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
     Admin, Error, ErrorKind,
@@ -8,7 +10,6 @@ use ottla_client::{
         ConfigResource, QuotaEntity, QuotaName,
     },
 };
-use ottla_lean::{SortedMap, SortedSet};
 
 use super::settings::{self, DESCRIPTIONS_MAX, Settings, Wanted, value, with_unit};
 use crate::{
@@ -22,7 +23,7 @@ use crate::{
 };
 
 /// The defaults that queues give their topics.
-type TopicDefaults = SortedMap<String, Wanted>;
+type TopicDefaults = BTreeMap<String, Wanted>;
 
 /// Prints all that the user may read. If a part is missing, the file and the exit code say so.
 pub async fn run(context: &Context) -> Result {
@@ -91,7 +92,7 @@ async fn queues(admin: &Admin, defaults: &mut TopicDefaults, context: &Context) 
     let (list, mut sections) = (admin.list_groups().await?, Vec::new());
     list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
     for name in
-        SortedSet::from_iter(list.groups.into_iter().filter(|it| it.protocol_type == "share").map(|it| it.id))
+        BTreeSet::from_iter(list.groups.into_iter().filter(|it| it.protocol_type == "share").map(|it| it.id))
     {
         let config = admin.describe_configs([ConfigResource::group(&name)]).await?.remove(0).1;
         let Some(config) = context.check(config) else { continue };
@@ -117,7 +118,7 @@ async fn queues(admin: &Admin, defaults: &mut TopicDefaults, context: &Context) 
 }
 
 async fn users(admin: &Admin) -> Result<Vec<String>> {
-    let (mut variables, mut sections) = (SortedSet::new(), Vec::new());
+    let (mut variables, mut sections) = (BTreeSet::new(), Vec::new());
     for user in if_supported(admin.list_users().await)? {
         let stem = user.name.to_ascii_uppercase().replace(|it: char| !it.is_ascii_alphanumeric(), "_");
         let (mut variable, mut number) = (format!("PASSWORD_{stem}"), 1);
@@ -131,7 +132,7 @@ async fn users(admin: &Admin) -> Result<Vec<String>> {
 }
 
 async fn acls(admin: &Admin) -> Result<Vec<String>> {
-    let mut sections = SortedMap::<_, SortedSet<AclOperation>>::new();
+    let mut sections = BTreeMap::<_, BTreeSet<AclOperation>>::new();
     let all = if_supported(admin.describe_acls(AclFilter::all()).await)?;
     for stored in all.into_iter().filter(|it| it.principal != MIRROR_NOTES) {
         let Some(acl) = acl::as_added(&stored) else {
@@ -156,7 +157,7 @@ async fn acls(admin: &Admin) -> Result<Vec<String>> {
         text.extend((acl.permission == AclPermission::Deny).then_some("deny = true\n"));
         sections.entry(text).or_default().insert(acl.operation);
     }
-    let names = |all: SortedSet<_>| Vec::from_iter(all.into_iter().filter_map(acl::operation_name));
+    let names = |all: BTreeSet<_>| Vec::from_iter(all.into_iter().filter_map(acl::operation_name));
     Ok(sections
         .into_iter()
         .map(|(text, all)| format!("{text}operation = {}\n", strings(&names(all))))

@@ -1,10 +1,16 @@
 //! The set-up that a file describes, and the checks that need no cluster.
 
-use std::{env, net::IpAddr, os::unix::ffi::OsStrExt, path::Path, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    net::IpAddr,
+    os::unix::ffi::OsStrExt,
+    path::Path,
+    str::FromStr,
+};
 
 use ottla_cli_base::{acl_warnings::never_matches, units};
 use ottla_client::admin::{Acl, QuotaEntity, QuotaName};
-use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
     document::{Document, Field, Lines, Section, unknown_key},
@@ -47,13 +53,13 @@ const ACL_KEYS: &[&str] = &[
 #[derive(Default)]
 pub struct Setup {
     /// Includes the topics that only a queue names. Dead-letter topics are [added later](Self::add_letters).
-    pub topics: SortedMap<String, Topic>,
-    pub queues: SortedMap<String, Queue>,
+    pub topics: BTreeMap<String, Topic>,
+    pub queues: BTreeMap<String, Queue>,
     pub users: Vec<User>,
     /// Each with its line. `None` if the file does not mention ACLs.
-    pub acls: Option<SortedMap<Acl, usize>>,
+    pub acls: Option<BTreeMap<Acl, usize>>,
     /// The keys are [`canonical`].
-    pub quotas: SortedMap<QuotaEntity, Quota>,
+    pub quotas: BTreeMap<QuotaEntity, Quota>,
 }
 
 #[derive(Default)]
@@ -66,7 +72,7 @@ pub struct Topic {
 
 pub struct Queue {
     pub lines: Lines,
-    pub topics: SortedSet<String>,
+    pub topics: BTreeSet<String>,
     pub start: Position,
     pub settings: Wanted,
 }
@@ -81,7 +87,7 @@ pub struct User {
 pub struct Quota {
     pub entity: QuotaEntity,
     pub lines: Lines,
-    pub values: SortedMap<String, f64>,
+    pub values: BTreeMap<String, f64>,
 }
 
 /// Returns the set-up, and all mistakes in the files. An invalid password is none, unless `checks_passwords` is set.
@@ -134,12 +140,12 @@ impl Setup {
 
     /// Finds conflicts between topics. The brokers cannot find them, because they check each new topic alone.
     fn check_topics(&self, document: &mut Document<'_>) {
-        let mut implied = SortedMap::new();
+        let mut implied = BTreeMap::new();
         for Queue { lines, settings, .. } in self.queues.values() {
             let letters = settings.of_new().remove(LETTERS_TOPIC).filter(|it| !self.topics.contains_key(it));
             implied.extend(letters.map(|it| (it, Topic { lines: lines.clone(), ..Topic::default() })));
         }
-        let (mut names, mut views) = (SortedMap::new(), SortedMap::new());
+        let (mut names, mut views) = (BTreeMap::new(), BTreeMap::new());
         for (name, topic) in self.topics.iter().chain(&implied) {
             let mut refuse = |topic: &Topic, message: String| {
                 document.refuse(topic.lines.section, Failure::usage(message))
@@ -185,7 +191,7 @@ impl Setup {
 
     fn add_queue(&mut self, section: &Section, document: &mut Document<'_>) {
         let (name, lines) = (&section.name, section.lines());
-        let (mut topics, mut start) = (SortedSet::from([name.clone()]), Position::Beginning);
+        let (mut topics, mut start) = (BTreeSet::from([name.clone()]), Position::Beginning);
         let mut settings = Wanted::of_queue(name);
         document.read_fields(section, |key, field| {
             match key {
@@ -244,7 +250,7 @@ impl Setup {
     }
 
     fn add_quota(&mut self, section: &Section, document: &mut Document<'_>) {
-        let (mut clients, mut values) = (quota::Clients::default(), SortedMap::new());
+        let (mut clients, mut values) = (quota::Clients::default(), BTreeMap::new());
         let is_valid = document.read_fields(section, |key, field| {
             match key {
                 _ if section.fields.contains_key(&format!("default-{key}")) => {
@@ -350,7 +356,7 @@ fn acls(section: &Section, room: &mut usize, document: &mut Document<'_>) -> Vec
     let acls = flags.new_acls().map_err(|it| it.hint(format!("The keys are {}.", ACL_KEYS.join(", "))));
     let acls = document.check(section.line, acls).unwrap_or_default();
     *room = room.saturating_sub(acls.len() * weight);
-    for flaw in SortedSet::from_iter(acls.iter().filter_map(never_matches)) {
+    for flaw in BTreeSet::from_iter(acls.iter().filter_map(never_matches)) {
         note(&format!("warning: {}: {flaw}.", document.sources.place(section.line)));
     }
     acls.into_iter().map(|it| (it, section.line)).collect()

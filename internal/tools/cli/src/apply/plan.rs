@@ -1,5 +1,7 @@
 //! Compares a file with a cluster. It changes nothing, and asks only about the kinds of object that the file has.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use futures_util::{StreamExt, stream};
 use ottla_cli_base::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
@@ -9,7 +11,6 @@ use ottla_client::{
         ConfigResource, NewTopic, QuotaChanges, QuotaEntity, TopicDescription, UserDescription,
     },
 };
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use super::{
     document::Lines,
@@ -60,7 +61,7 @@ impl Planner<'_> {
         if let Some(acls) = &setup.acls {
             steps.extend(self.report(acls.values().copied().min().unwrap_or(1), self.acls(acls).await)?);
         }
-        steps.lean_sort_by_key(|it| (it.stage, it.lines.section));
+        steps.sort_by_key(|it| (it.stage, it.lines.section));
         Ok(steps)
     }
 
@@ -93,12 +94,12 @@ impl Planner<'_> {
         }
     }
 
-    async fn topics(&self, topics: &SortedMap<String, Topic>) -> Result<Vec<Step>> {
+    async fn topics(&self, topics: &BTreeMap<String, Topic>) -> Result<Vec<Step>> {
         let brokers = self.admin.describe_cluster().await?.brokers.len();
-        let views = SortedSet::from_iter(topics.values().filter_map(|it| it.settings.given.get(ORDER_VIEW)));
+        let views = BTreeSet::from_iter(topics.values().filter_map(|it| it.settings.given.get(ORDER_VIEW)));
         let mut topics = Vec::from_iter(topics);
-        topics.lean_sort_by_key(|(name, _)| (views.contains(name), *name));
-        let (mut steps, mut touched_views) = (Vec::new(), SortedSet::new());
+        topics.sort_by_key(|(name, _)| (views.contains(name), *name));
+        let (mut steps, mut touched_views) = (Vec::new(), BTreeSet::new());
         for topics in topics.chunks(DESCRIPTIONS_MAX) {
             let described = self.admin.describe_topics(topics.iter().map(|it| it.0)).await?;
             let configs =
@@ -192,7 +193,7 @@ impl Planner<'_> {
             Err(error) if error.code_name() != Some("INVALID_REQUEST") => return Err(error.into()),
             _ => return Err(Failure::other("queues need brokers of Ottla that are newer than 0.3")),
         };
-        let begun = SortedSet::from_iter(lookup::queue_topics(self.admin, name).await?);
+        let begun = BTreeSet::from_iter(lookup::queue_topics(self.admin, name).await?);
         for topic in begun.difference(&queue.topics) {
             note(&format!("warning: queue {name} also reads topic {topic}, and keeps its jobs there."));
         }
@@ -212,9 +213,9 @@ impl Planner<'_> {
         Ok(steps)
     }
 
-    async fn quotas(&self, quotas: &SortedMap<QuotaEntity, Quota>) -> Result<Vec<Step>> {
+    async fn quotas(&self, quotas: &BTreeMap<QuotaEntity, Quota>) -> Result<Vec<Step>> {
         let present = self.admin.describe_quotas(QuotaEntity::new()).await?;
-        let mut present = SortedMap::from_iter(
+        let mut present = BTreeMap::from_iter(
             present.into_iter().map(|it| (canonical(&it.entity), (it.entity, it.values))),
         );
         let mut steps = Vec::new();
@@ -222,7 +223,7 @@ impl Planner<'_> {
             let (entity, old) =
                 &present.remove(clients).unwrap_or_else(|| (entity.clone(), Default::default()));
             let (mut request, mut changes) = (QuotaChanges::of(entity.clone()), Vec::new());
-            for key in SortedSet::from_iter(old.keys().chain(values.keys())) {
+            for key in BTreeSet::from_iter(old.keys().chain(values.keys())) {
                 let (old, new) = (old.get(key), values.get(key));
                 request = match new {
                     _ if old == new => continue,
@@ -250,7 +251,7 @@ impl Planner<'_> {
 
     async fn users(&self, users: &[User]) -> Result<Vec<Step>> {
         let present = self.admin.list_users().await?;
-        let present = SortedMap::from_iter(present.into_iter().map(|it| (it.name.clone(), it)));
+        let present = BTreeMap::from_iter(present.into_iter().map(|it| (it.name.clone(), it)));
         let logins = stream::iter(users).map(|user| self.has_password(user, present.get(&user.name)));
         let mut logins = logins.buffered(LOGINS_IN_FLIGHT_MAX).zip(stream::iter(users));
         let (mut steps, mut untried) = (Vec::new(), 0);
@@ -313,10 +314,10 @@ impl Planner<'_> {
         try_password(self.context, present, password).await
     }
 
-    async fn acls(&self, wanted: &SortedMap<Acl, usize>) -> Result<Vec<Step>> {
+    async fn acls(&self, wanted: &BTreeMap<Acl, usize>) -> Result<Vec<Step>> {
         let own = self.context.user().map(|it| format!("User:{it}"));
         let is_own = |acl: &Acl| own.as_ref() == Some(&acl.principal);
-        let (mut missing, mut extra) = (wanted.clone(), SortedMap::<_, Vec<_>>::new());
+        let (mut missing, mut extra) = (wanted.clone(), BTreeMap::<_, Vec<_>>::new());
         for stored in self.admin.describe_acls(AclFilter::all()).await? {
             // No file could keep such an ACL, so its absence is no request to remove it.
             let Some(acl) = acl::as_added(&stored) else { continue };
@@ -326,7 +327,7 @@ impl Planner<'_> {
                 extra.entry(stage).or_default().push(stored);
             }
         }
-        let (mut new, mut steps) = (SortedMap::<_, Vec<_>>::new(), Vec::new());
+        let (mut new, mut steps) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for (acl, line) in missing {
             let (stage, _) = stages(&acl);
             new.entry(stage).or_default().push((acl, line));

@@ -1,9 +1,10 @@
 //! Compares the settings of a topic or a queue with those of a file, and knows which changes can delete records.
 
+use std::collections::BTreeMap;
+
 use ottla_cli_base::units;
 use ottla_client::admin::{ConfigDescription, ConfigEntry, ConfigSource};
 use ottla_health::retention::{elements, is_on, keeps_less};
-use ottla_lean::SortedMap;
 use ottla_mirror::OF_BROKERS;
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
 /// The command requests the settings of this many objects at once, because the descriptions are large.
 pub const DESCRIPTIONS_MAX: usize = 500;
 
-pub type Settings = SortedMap<String, String>;
+pub type Settings = BTreeMap<String, String>;
 
 /// The settings that a file asks for.
 #[derive(Default)]
@@ -67,8 +68,8 @@ impl Wanted {
     }
 
     /// The settings to change in an existing object. `None` resets one.
-    pub fn differences(&self, present: &ConfigDescription) -> SortedMap<String, Option<String>> {
-        let (own, mut wanted) = (own(present), SortedMap::new());
+    pub fn differences(&self, present: &ConfigDescription) -> BTreeMap<String, Option<String>> {
+        let (own, mut wanted) = (own(present), BTreeMap::new());
         let mut of_new = self.defaults_of_omitted_queues(&own);
         of_new.extend(self.of_new());
         // The broker derives the other settings of a view from its topic.

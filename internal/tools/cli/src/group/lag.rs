@@ -3,14 +3,13 @@
 //! Without a commit or a position, nobody but the consumer knows where it stands in a partition: it may have started at the end, or it may be
 //! stuck at the beginning. So the records there count as uncommitted, and not as lag.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ottla_client::{
     Admin, Error,
     admin::{GroupDescription, GroupListing, GroupOffsets, ShareOffset},
 };
 use ottla_health::{gaps::Gaps, lag::records_behind};
-use ottla_lean::{SortedMap, SortedSet};
 
 use super::portions;
 use crate::{failure::Result, lookup::Partition, position};
@@ -28,7 +27,7 @@ pub struct Progress {
 }
 
 /// Where a group stands in each of its partitions.
-pub type GroupProgress = SortedMap<Partition, Progress>;
+pub type GroupProgress = BTreeMap<Partition, Progress>;
 
 /// A group in a list.
 pub struct Summary {
@@ -118,7 +117,7 @@ pub async fn of_listed(admin: &Admin, listed: &[GroupListing]) -> Result<Vec<Res
     let running = listed.iter().filter(|it| it.state.as_deref() != Some(EMPTY)).map(|it| &*it.id).collect();
     let ids = Vec::from_iter(listed.iter().map(|it| (&*it.id, it.group_type.as_deref() == Some("share"))));
     let (described, all) = tokio::join!(describe(admin, running), offsets(admin, &ids));
-    let mut described = SortedMap::from_iter(described?);
+    let mut described = BTreeMap::from_iter(described?);
     let readings = listed
         .iter()
         .map(|it| Reading::of(&it.protocol_type, described.get(&it.id).into_iter().flatten().next()));
@@ -147,7 +146,7 @@ async fn complete(
     mut all: Vec<Result<GroupProgress, Error>>,
     readings: Vec<Reading>,
 ) -> Result<Vec<Result<GroupProgress, Error>>> {
-    let mut names = SortedSet::from_iter(all.iter().flatten().flat_map(SortedMap::keys).map(|it| &it.0));
+    let mut names = BTreeSet::from_iter(all.iter().flatten().flat_map(BTreeMap::keys).map(|it| &it.0));
     names.extend(readings.iter().flat_map(|it| &it.assigned).map(|it| &it.0));
     let topics =
         Vec::from_iter(admin.describe_topics(names).await?.into_iter().filter_map(|(_, it)| it.ok()));
@@ -156,7 +155,7 @@ async fn complete(
         let Ok(progress) = progress else { continue };
         // A member of a streams group also lists partitions that its smaller topics lack.
         assigned.retain(|(topic, number)| counts.get(&**topic).is_none_or(|count| number < count));
-        for topic in SortedSet::from_iter(progress.keys().filter(|_| has_subscribed).map(|it| &it.0)) {
+        for topic in BTreeSet::from_iter(progress.keys().filter(|_| has_subscribed).map(|it| &it.0)) {
             let numbers = counts.get(&**topic).into_iter().flat_map(|count| 0..*count);
             assigned.extend(numbers.map(|number| (topic.clone(), number)));
         }
@@ -164,7 +163,7 @@ async fn complete(
             progress.entry(partition).or_default();
         }
     }
-    let partitions: Vec<_> = all.iter().flatten().flat_map(SortedMap::keys).cloned().collect();
+    let partitions: Vec<_> = all.iter().flatten().flat_map(BTreeMap::keys).cloned().collect();
     let bounds = position::bounds(admin, &partitions).await?;
     let gaps =
         position::gaps(admin, &partitions, bounds.iter().map(|it| it.map_or(0, |(_, end)| end))).await?;

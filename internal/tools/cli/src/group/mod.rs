@@ -13,7 +13,6 @@ use ottla_client::{
     admin::{GroupDescription, MemberToRemove},
 };
 use ottla_health::queues::{MARKS_IN_USE, marked_queue};
-use ottla_lean::LeanSort;
 
 pub use self::show::overview;
 use crate::{
@@ -237,7 +236,7 @@ pub async fn selected(admin: &Admin, selections: &[Selection]) -> Result<Vec<loo
     for selection in selections {
         partitions.extend(lookup::partitions(topics[&selection.topic], &selection.partitions)?);
     }
-    partitions.lean_sort();
+    partitions.sort();
     partitions.dedup();
     Ok(partitions)
 }

@@ -2,10 +2,9 @@
 //!
 //! With a line of headings, the columns may have any order, and there may be others.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use ottla_client::admin::GroupOffsets;
-use ottla_lean::SortedMap;
 
 use crate::{
     failure::{Failure, Result},
@@ -26,7 +25,7 @@ const WRONG_OFFSET: &str = "the offset is not a whole number from 0";
 type Fault = (usize, &'static str);
 
 /// The offsets of each group.
-pub type Plans = SortedMap<String, GroupOffsets>;
+pub type Plans = BTreeMap<String, GroupOffsets>;
 
 /// The groups that a file may be about.
 #[derive(Clone, Copy, PartialEq)]

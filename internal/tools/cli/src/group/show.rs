@@ -6,7 +6,6 @@ use ottla_client::{
     Admin, ErrorKind,
     admin::{GroupDescription, GroupListing},
 };
-use ottla_lean::LeanSort;
 
 use super::{
     group_failure, is_missing,
@@ -58,7 +57,7 @@ pub async fn overview(properties: PathBuf) -> Result<Table> {
     let options = Options::one_of_two(None, None, Some(properties), None, Format::Table);
     let admin = Context::new(&options)?.admin().await?;
     let mut list = admin.list_groups().await?;
-    list.groups.lean_sort_by(|one, other| one.id.cmp(&other.id));
+    list.groups.sort_by(|one, other| one.id.cmp(&other.id));
     let mut table = Table::new(&["group", "type", "lag"]);
     for (listing, summary) in list.groups.iter().zip(lag::of_listed(&admin, &list.groups).await?) {
         let summary = summary?;
@@ -128,7 +127,7 @@ fn print(
 async fn all(admin: &Admin, context: &Context) -> Result<Vec<GroupListing>> {
     let mut list = admin.list_groups().await?;
     list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
-    list.groups.lean_sort_by(|one, other| one.id.cmp(&other.id));
+    list.groups.sort_by(|one, other| one.id.cmp(&other.id));
     Ok(list.groups)
 }
 

@@ -1,7 +1,6 @@
 //! `ottla queue describe`. A total is unknown if the count of any partition is.
 
 use ottla_client::Admin;
-use ottla_lean::LeanSort;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -100,7 +99,7 @@ pub async fn all_queues(admin: &Admin, context: &Context) -> Result<Vec<String>>
     list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
     let mut queues =
         Vec::from_iter(list.groups.into_iter().filter(|it| it.protocol_type == "share").map(|it| it.id));
-    queues.lean_sort();
+    queues.sort();
     Ok(queues)
 }
 

@@ -1,7 +1,6 @@
 //! `ottla queue dead-letters`. Each broker lists the letters in the partitions that it leads.
 
 use clap::value_parser;
-use ottla_lean::LeanSort;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -52,7 +51,7 @@ pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
         }));
     }
     let mut letters = Vec::from_iter(parts.iter().flat_map(|it| &it.letters));
-    letters.lean_sort_by_key(|it| (it["time"].as_i64(), it["offset"].as_i64()));
+    letters.sort_by_key(|it| (it["time"].as_i64(), it["offset"].as_i64()));
     let has_more = letters.len() > count.into() || parts.iter().any(|it| it.more);
     letters.truncate(count.into());
     if letters.is_empty() && !is_complete {

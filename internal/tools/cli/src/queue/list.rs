@@ -1,8 +1,9 @@
 //! `ottla queue list`.
 
+use std::collections::BTreeMap;
+
 use ottla_client::Admin;
 use ottla_health::queues::QueueLook;
-use ottla_lean::SortedMap;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -58,8 +59,8 @@ pub async fn run(context: &Context) -> Result {
 }
 
 /// The partitions of a broker that fails stay uncounted.
-pub async fn open_letters(admin: &Admin, brokers: &[i32]) -> SortedMap<String, OpenLetters> {
-    let mut sums = SortedMap::<_, OpenLetters>::new();
+pub async fn open_letters(admin: &Admin, brokers: &[i32]) -> BTreeMap<String, OpenLetters> {
+    let mut sums = BTreeMap::<_, OpenLetters>::new();
     for broker in brokers {
         let counts: Result<Vec<(String, OpenLetters)>> =
             operator::call(admin, *broker, &json!("count_letters")).await;

@@ -4,7 +4,6 @@ use ottla_client::{
     Admin,
     admin::{Election, TopicDescription},
 };
-use ottla_lean::LeanSort;
 
 use crate::{
     context::Context,
@@ -62,7 +61,7 @@ pub async fn elect_leaders(
 /// used broker.
 fn resize(mut replicas: Vec<i32>, in_sync: &[i32], count: usize, hosts: &mut [Host]) -> Vec<i32> {
     if replicas.len() > count {
-        replicas.lean_sort_by_key(|id| !in_sync.contains(id));
+        replicas.sort_by_key(|id| !in_sync.contains(id));
         replicas.truncate(count);
     }
     for _ in replicas.len()..count {

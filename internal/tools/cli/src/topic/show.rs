@@ -1,11 +1,12 @@
 //! `ottla topic list` and `describe`.
 
+use std::collections::BTreeSet;
+
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigResource, ConfigSource, TopicDescription},
 };
-use ottla_lean::{LeanSort, SortedSet};
 
 use crate::{
     cluster::sizes,
@@ -43,7 +44,7 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
     );
     let mut logs = partitions.into_iter().zip(bounds?);
     let mut table = Table::new(&["topic", "id", "partitions", "settings"]);
-    let mut views = SortedSet::new();
+    let mut views = BTreeSet::new();
     for (topic, (_, settings)) in topics.into_iter().zip(settings?) {
         let rows = topic.partitions.into_iter().zip(&mut logs).map(|(it, (partition, bounds))| {
             let (start, end) = bounds.unzip();
@@ -70,7 +71,7 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
                 ));
             }
         }
-        settings.lean_sort_by(|one, other| one.name.cmp(&other.name));
+        settings.sort_by(|one, other| one.name.cmp(&other.name));
         let settings =
             Table::of(&["setting", "value"], settings.into_iter().map(|it| row![it.name, it.value]));
         table.push(row![

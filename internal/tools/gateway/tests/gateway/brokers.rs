@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ottla_gateway::Links;
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{describe_cluster::*, find_coordinator::*, metadata::*},
@@ -20,7 +19,7 @@ use crate::{
 /// The port of each broker, in the order of their ids.
 fn ports(client: &mut TestClient, version: i16) -> Vec<u16> {
     let mut brokers = client.call(version, &new!(MetadataRequest { topics: Some(Vec::new()) })).brokers;
-    brokers.lean_sort_by_key(|it| it.node_id);
+    brokers.sort_by_key(|it| it.node_id);
     brokers.iter().map(|it| it.port as u16).collect()
 }
 

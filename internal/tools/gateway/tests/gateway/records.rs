@@ -1,7 +1,6 @@
 //! Produce and Fetch.
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_records::{Batches, Compression, MessageFormat};
 use ottla_testing::{Action, Filter};
@@ -107,7 +106,7 @@ fn each_partition_gets_its_turn_with_batches_above_the_fetch_size() {
         cluster.append("t", partition, &[record("later")]);
     }
     let mut all = Vec::from_iter((0..3).flat_map(|_| read(fetched(client.call(0, &fetch(&[0; 3], 10))))));
-    all.lean_sort();
+    all.sort();
     assert_eq!(all, ["0 a", "0 b", "0 c"]);
 }
 

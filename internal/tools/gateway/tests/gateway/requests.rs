@@ -1,7 +1,6 @@
 //! Requests for the topic `t`, and the essentials of their responses.
 
 use bytes::{Buf, Bytes};
-use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{fetch::*, produce::*},
@@ -52,7 +51,7 @@ pub fn produce(acks: i16, records: &[Bytes]) -> ProduceRequest {
 pub fn outcomes(mut response: ProduceResponse) -> Vec<Result<i64, ErrorCode>> {
     assert_eq!(response.responses.len(), 1);
     let partitions = &mut response.responses[0].partition_responses;
-    partitions.lean_sort_by_key(|it| it.index);
+    partitions.sort_by_key(|it| it.index);
     partitions
         .iter()
         .map(|it| if it.error_code.is_none() { Ok(it.base_offset) } else { Err(it.error_code) })

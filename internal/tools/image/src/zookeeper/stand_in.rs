@@ -1,6 +1,7 @@
 //! A server for [`Session`](super::Session). Any other request closes the connection, so health checks see only an open port.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{TcpListener, TcpStream},
     sync::Arc,
@@ -8,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 
 use super::{CREATE, Fields, Frame, GET_DATA, NO_NODE, NODE_EXISTS, OK, SESSION_TIMEOUT_MS, SET_DATA};
@@ -18,7 +18,7 @@ const CONNECTIONS_MAX: usize = 256;
 const STAT: [u8; 68] = [0; 68];
 
 /// The data by path. Each connection can create one node.
-pub(super) type Nodes = Mutex<SortedMap<Vec<u8>, Vec<u8>>>;
+pub(super) type Nodes = Mutex<BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// Serves until the process ends.
 pub fn serve_as_zookeeper(listener: &TcpListener) {

@@ -6,7 +6,6 @@ use ottla_client::{
     Admin,
     admin::{ConfigChanges, ConfigEntry, ConfigResource, ConfigSource},
 };
-use ottla_lean::LeanSort;
 
 use super::entity::{Entity, Kind, Name};
 use crate::{
@@ -52,7 +51,7 @@ async fn describe_one(admin: &Admin, entity: Entity<'_>, exists: bool, shows_all
         false => Vec::new(),
     };
     entries.retain(|it| shows_all || it.source == own_source);
-    entries.lean_sort_by(|one, other| one.name.cmp(&other.name));
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
     let kind = entity.kind.word();
     match entity.name {
         Name::Given(name) if !exists && entries.is_empty() => {

@@ -1,12 +1,13 @@
 //! The values of `--property`, which say how a line represents a record.
 
+use std::collections::BTreeMap;
+
 use ottla_cli_base::{escapes::unescaped, terminal};
-use ottla_lean::SortedMap;
 
 use crate::{args::Args, error::Result, settings};
 
 /// The properties that the script has not used yet.
-pub struct LineFormat(SortedMap<String, String>);
+pub struct LineFormat(BTreeMap<String, String>);
 
 impl LineFormat {
     pub fn new(args: &Args) -> Result<Self> {

@@ -1,11 +1,10 @@
 //! `kafka-consumer-groups --delete` and `--delete-offsets`.
 
-use std::slice;
+use std::{collections::BTreeMap, slice};
 
 use ottla_cli::group::{Selection, is_missing, portions, selected};
 use ottla_cli_base::failure::Exit;
 use ottla_client::Admin;
-use ottla_lean::SortedMap;
 
 use super::print_error;
 use crate::{
@@ -41,7 +40,7 @@ pub async fn groups(admin: &Admin, ids: Vec<&str>) -> Result {
 
 pub async fn offsets(admin: &Admin, id: &str, topics: &[Selection]) -> Result {
     let mut partitions = Vec::new();
-    let mut outcomes = SortedMap::new();
+    let mut outcomes = BTreeMap::new();
     for selection in topics {
         match selected(admin, slice::from_ref(selection)).await {
             Ok(found) => partitions.extend(found),

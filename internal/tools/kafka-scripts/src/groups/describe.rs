@@ -1,6 +1,9 @@
 //! `kafka-consumer-groups --describe`.
 
-use std::cmp::Reverse;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use ottla_cli::group::lag::{self, GroupProgress};
 use ottla_cli_base::{lookup::Partition, terminal};
@@ -8,7 +11,6 @@ use ottla_client::{
     Admin,
     admin::{GroupDescription, MemberDescription},
 };
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use crate::{
     args::Args,
@@ -69,7 +71,7 @@ async fn print_offsets(
     is_verbose: bool,
 ) -> Result {
     let epochs =
-        SortedMap::from_iter(if is_verbose { admin.committed_leader_epochs(id).await? } else { Vec::new() });
+        BTreeMap::from_iter(if is_verbose { admin.committed_leader_epochs(id).await? } else { Vec::new() });
     let row = |partition: &Partition, member: Option<&MemberDescription>| {
         let progress = progress.get(partition).cloned().unwrap_or_default();
         cells![
@@ -86,12 +88,12 @@ async fn print_offsets(
         ]
     };
     let mut members = Vec::from_iter(&group.members);
-    members.lean_sort_by_key(|it| Reverse(it.assignment.len()));
+    members.sort_by_key(|it| Reverse(it.assignment.len()));
     let mut rows = Vec::new();
     for member in &members {
         rows.extend(member.assignment.iter().map(|it| row(it, Some(member))));
     }
-    let assigned = SortedSet::from_iter(members.iter().flat_map(|it| &it.assignment));
+    let assigned = BTreeSet::from_iter(members.iter().flat_map(|it| &it.assignment));
     let unassigned =
         progress.iter().filter(|(partition, it)| it.committed.is_some() && !assigned.contains(partition));
     rows.extend(unassigned.map(|(partition, _)| row(partition, None)));

@@ -5,13 +5,14 @@ mod describe;
 mod list;
 mod reset;
 
+use std::collections::BTreeSet;
+
 use ottla_cli::group::Selection;
 use ottla_cli_base::{
     context::{Context, TIMEOUT},
     failure::Exit,
 };
 use ottla_client::Admin;
-use ottla_lean::SortedSet;
 
 use crate::{
     args::{Args, parsed},
@@ -65,7 +66,7 @@ async fn act(admin: &Admin, action: &str, args: &Args) -> Result {
         return list::run(admin, args).await;
     }
     let listed = if args.has("group") { Vec::new() } else { list::consumer_groups(admin).await? };
-    let ids = SortedSet::from_iter(listed.iter().map(|it| it.id.as_str()).chain(args.values("group")));
+    let ids = BTreeSet::from_iter(listed.iter().map(|it| it.id.as_str()).chain(args.values("group")));
     let ids = Vec::from_iter(ids);
     let topics: Vec<Selection> =
         args.values("topic").into_iter().map(|it| parsed("topic", it)).collect::<Result<_>>()?;

@@ -1,12 +1,13 @@
 //! `kafka-topics --describe`.
 
+use std::collections::BTreeSet;
+
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ottla_cli_base::lookup;
 use ottla_client::{
     Admin,
     admin::{ConfigDescription, ConfigResource, PartitionDescription, TopicDescription},
 };
-use ottla_lean::SortedSet;
 
 use crate::{
     args::Args,
@@ -50,7 +51,7 @@ pub async fn run(admin: &Admin, names: &[String], args: &Args) -> Result {
 
 fn print_topic(topic: &TopicDescription, settings: &ConfigDescription, needs_overrides: bool) -> Result {
     let overrides = settings.entries.iter().filter(|it| !it.is_default());
-    let overrides = SortedSet::from_iter(
+    let overrides = BTreeSet::from_iter(
         overrides.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or("null"))),
     );
     if needs_overrides && overrides.is_empty() {

@@ -5,7 +5,7 @@
 //! is left. Compaction must wait meanwhile, because it would remove the records that have lost.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     hash::{DefaultHasher, Hash, Hasher},
     ops::Range,
 };
@@ -16,7 +16,6 @@ use ottla_cli_base::{
     terminal,
 };
 use ottla_client::{Kafka, consumer::Record};
-use ottla_lean::SortedSet;
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, RecordBatch, TimestampMs, copied::BATCHES_MAX};
 
 use super::{
@@ -103,7 +102,7 @@ impl Part<'_> {
                 .await?;
             from = placement.scanned;
             let losing = contest.values().filter(|(_, has_won)| !has_won);
-            let offsets = SortedSet::from_iter(losing.map(|(it, _)| it.offset));
+            let offsets = BTreeSet::from_iter(losing.map(|(it, _)| it.offset));
             if offsets.is_empty() {
                 return Ok(());
             }

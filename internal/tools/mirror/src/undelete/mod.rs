@@ -34,7 +34,6 @@ use ottla_cli_base::{
     failure::{Exit, Failure, Result},
 };
 use ottla_client::{Kafka, admin::NewTopic};
-use ottla_lean::boxed;
 
 use self::{
     calls::{Calls, TopicId},
@@ -117,7 +116,6 @@ impl<'a> Destination<'a> {
     }
 
     /// `None` if no topic has the name.
-    #[boxed(?Send)]
     pub async fn topic_id(&self, name: &str) -> Result<Option<TopicId>> {
         Ok(topics::side(self.kafka.admin().describe_topics([name]).await?.remove(0))?.id)
     }
@@ -128,7 +126,6 @@ impl<'a> Destination<'a> {
     }
 
     /// `original` is the name that the topic had. Fails if the broker would refuse to create the topic.
-    #[boxed(?Send)]
     pub async fn name_use(&self, original: &str) -> Result<NameUse> {
         let admin = self.kafka.admin();
         match admin.validate_topic(NewTopic::new(self.name).partitions(1)).await {
@@ -151,7 +148,6 @@ impl<'a> Destination<'a> {
     }
 
     /// Creates the topic if it is missing, and fills it. Dropping the future is safe at any point.
-    #[boxed(?Send)]
     pub async fn restore(&self, original: &Original<'_>) -> Result<Outcome> {
         let context = self.context;
         let options =

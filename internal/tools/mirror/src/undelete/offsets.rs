@@ -3,7 +3,10 @@
 //! Before the first record arrives, each group goes to the start of the topic. Afterwards, an offset only moves forward, and only
 //! across restored records that the group had read before the deletion.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ottla_cli_base::{
     failure::{Failure, Result},
@@ -11,7 +14,6 @@ use ottla_cli_base::{
     terminal::{self, quoted},
 };
 use ottla_client::{Error, ErrorKind, admin::Commit};
-use ottla_lean::{SortedMap, SortedSet};
 use tokio::time::sleep;
 
 use super::{calls::Calls, mark::MARK_GROUP, placement::Placement};
@@ -41,7 +43,7 @@ pub enum Restored {
 }
 
 /// The groups of the deleted topic, with their offsets.
-pub async fn find(mirror: &Mirror, topic: &Topic) -> Result<SortedMap<String, Offsets>> {
+pub async fn find(mirror: &Mirror, topic: &Topic) -> Result<BTreeMap<String, Offsets>> {
     let mut found = groups::find_in(mirror, &|it| it.0 == topic.source.name, Occasion::Following).await?;
     if mirror.notes.take_problem_count() > 0 {
         return Err(Failure::other("not all offsets of groups can be read from the backup"));
@@ -58,12 +60,12 @@ pub async fn restart(
     mirror: &Mirror,
     calls: &Calls,
     topic: &Topic,
-    old: &SortedMap<String, Offsets>,
-) -> Result<SortedMap<String, Positions>> {
+    old: &BTreeMap<String, Offsets>,
+) -> Result<BTreeMap<String, Positions>> {
     let partitions = Vec::from_iter((0..topic.target.partitions).map(|it| topic.copy_of(it)));
     let ends = read::offsets(&mirror.target, &partitions, Edge::End).await?;
     let ends = ends.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let mut stopped = SortedMap::new();
+    let mut stopped = BTreeMap::new();
     for (group, mut positions) in Readers::of(mirror, topic, old).await?.groups {
         let Some(had_members) = calls.restart(&group, &topic.target).await? else { continue };
         positions.retain(|(number, offset)| {
@@ -90,7 +92,7 @@ pub async fn prepare(
     mirror: &Mirror,
     calls: &Calls,
     topic: &Topic,
-    old: &SortedMap<String, Offsets>,
+    old: &BTreeMap<String, Offsets>,
     filled: &[i32],
 ) -> Result {
     let Readers { groups, queues, has_members } = Readers::of(mirror, topic, old).await?;
@@ -169,15 +171,15 @@ pub fn offer_return(
 #[derive(Default)]
 struct Readers {
     /// The consumer groups that read the topic, or that have members and have read the deleted one.
-    groups: SortedMap<String, Positions>,
+    groups: BTreeMap<String, Positions>,
     /// All share groups.
-    queues: SortedSet<String>,
+    queues: BTreeSet<String>,
     /// Whether one of `groups` has members.
     has_members: bool,
 }
 
 impl Readers {
-    async fn of(mirror: &Mirror, topic: &Topic, old: &SortedMap<String, Offsets>) -> Result<Self> {
+    async fn of(mirror: &Mirror, topic: &Topic, old: &BTreeMap<String, Offsets>) -> Result<Self> {
         let (admin, name) = (mirror.target.admin(), &topic.target.name);
         let (mut readers, mut ids) = (Self::default(), Vec::new());
         let mut listed = admin.list_groups().await?;

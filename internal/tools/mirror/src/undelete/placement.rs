@@ -1,8 +1,6 @@
 //! Where the restored records of one partition are in the running broker.
 
-use std::ops::Range;
-
-use ottla_lean::SortedMap;
+use std::{collections::BTreeMap, ops::Range};
 
 /// The writer of a record in the running broker.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,7 +21,7 @@ pub struct Placement {
     pub appended: Vec<Range<i64>>,
     pub repeated: Vec<Range<i64>>,
     /// For each old offset at which a group or a queue stands: how many of the appended offsets come before it.
-    pub ranks: SortedMap<i64, i64>,
+    pub ranks: BTreeMap<i64, i64>,
 }
 
 impl Placement {

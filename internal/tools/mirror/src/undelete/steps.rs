@@ -1,10 +1,12 @@
 //! One run of an undelete. Each step can be repeated, so a run that continues another one begins at the first step.
 
-use std::rc::Rc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use ottla_cli_base::{failure::Result, lookup, terminal};
 use ottla_client::admin::{NewPartitions, RecordsToDelete};
-use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
     Original, Outcome,
@@ -39,10 +41,10 @@ pub struct Steps<'a> {
 
 /// The groups of the deleted topic. The map includes the queues.
 struct Readers {
-    groups: SortedMap<String, Offsets>,
+    groups: BTreeMap<String, Offsets>,
     queues: Vec<Queue>,
     /// The stopped groups that this run has moved back in the present topic, with their earlier offsets.
-    moved_back: SortedMap<String, Positions>,
+    moved_back: BTreeMap<String, Positions>,
 }
 
 impl Steps<'_> {
@@ -52,7 +54,7 @@ impl Steps<'_> {
         let mut readers = Readers {
             groups: offsets::find(mirror, &topic).await?,
             queues: Vec::new(),
-            moved_back: SortedMap::new(),
+            moved_back: BTreeMap::new(),
         };
         for (queue, _) in readers.groups.iter().filter(|it| it.1.is_share) {
             readers.queues.push(Queue::read(mirror, &topic, queue).await?);
@@ -238,7 +240,7 @@ async fn append_rest(
         if !old.is_empty() {
             let finished = readers.queues.iter().flat_map(|it| &it.finished[number as usize]);
             let commits = readers.groups.values().filter_map(|it| Some(it.commits.get(partition)?.offset));
-            let points = SortedSet::from_iter(finished.flat_map(|it| [it.start, it.end]).chain(commits));
+            let points = BTreeSet::from_iter(finished.flat_map(|it| [it.start, it.end]).chain(commits));
             let points = Vec::from_iter(points);
             appender
                 .persist(async || appender.restore(number, old.clone(), &points, &mut placement).await)

@@ -1,8 +1,10 @@
 //! The topics that the given directories describe together, and the best replica of each partition.
 
-use std::path::PathBuf;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{Offset, TopicId};
 use ottla_storage::StoredSettings;
 
@@ -24,7 +26,7 @@ pub(super) struct Cluster<'a> {
     pub(super) dirs: Vec<LogDir>,
     pub(super) metadata: Metadata,
     /// The ids of the topics, by name.
-    pub(super) ids: SortedMap<String, TopicId>,
+    pub(super) ids: BTreeMap<String, TopicId>,
     accepts_loss: bool,
 }
 
@@ -43,7 +45,7 @@ impl<'a> Cluster<'a> {
             )));
         }
         let mut cluster =
-            Self { job, dirs, metadata: Metadata::default(), ids: SortedMap::new(), accepts_loss };
+            Self { job, dirs, metadata: Metadata::default(), ids: BTreeMap::new(), accepts_loss };
         cluster.check_brokers(brokers)?;
         if cluster.read_metadata()? {
             cluster.note_differences()?;
@@ -153,7 +155,7 @@ impl<'a> Cluster<'a> {
         // A directory may be named twice.
         let given = |id: i32| {
             let paths = self.dirs.iter().filter(|dir| dir.broker == id).map(|dir| &dir.path);
-            SortedSet::from_iter(paths.map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))).len()
+            BTreeSet::from_iter(paths.map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))).len()
         };
         let named = |id: i32| expected.iter().filter(|it| it.0 == id).map(|it| it.1).max().unwrap_or(0);
         if let Some(id) = self.dirs.iter().map(|dir| dir.broker).find(|id| given(*id) > named(*id)) {
@@ -235,7 +237,7 @@ impl<'a> Cluster<'a> {
         }
         for (name, index) in found {
             let id = *self.ids.entry(name.clone()).or_insert_with(|| TopicId(self.job.random.next_16()));
-            let new = || Topic { name: name.clone(), partitions: SortedMap::new() };
+            let new = || Topic { name: name.clone(), partitions: BTreeMap::new() };
             let Topic { name: other, partitions } = self.metadata.topics.entry(id).or_insert_with(new);
             if *other != name {
                 return Err(Refused(format!(

@@ -1,8 +1,7 @@
 //! The state of Kafka's coordinators: committed offsets, transactional ids and share groups.
 
-use std::cell::OnceCell;
+use std::{cell::OnceCell, collections::BTreeSet};
 
-use ottla_lean::SortedSet;
 use ottla_records::{PartitionIndex, ProducerId};
 use ottla_storage::{OffsetKey, OffsetRow};
 use ottla_storage_tools::offline::GroupOffsets;
@@ -65,7 +64,7 @@ impl<'a> Coordinators<'a> {
         }
         let wanted =
             shares.0.iter().filter(|it| metadata.topics.get(&it.1).is_some_and(|it| job.wants(&it.name)));
-        let groups = SortedSet::from_iter(wanted.map(|it| &it.0));
+        let groups = BTreeSet::from_iter(wanted.map(|it| &it.0));
         let Some(first) = groups.iter().next() else { return Ok(()) };
         self.cluster.lose(format!(
             "the import cannot copy {}, such as {first:?}. A share group skips its waiting jobs unless you set its offsets \

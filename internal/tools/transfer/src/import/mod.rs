@@ -3,13 +3,12 @@
 mod cluster;
 mod coordinators;
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use ottla_engine::{
     MQTT_STATE_TOPIC, PARTITIONS_MAX, acl_rows, metric_name, settings::BUDGET_BYTES_MIN, topic_bytes,
     transactions::imported_row,
 };
-use ottla_lean::SortedSet;
 use ottla_records::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::{SecurityChange, TopicRow, TopicState};
 use ottla_storage_tools::offline::{AdoptedState, Adoption, LogWriter};
@@ -278,7 +277,7 @@ impl Import<'_> {
 fn check_fit(present: &[TopicRow], new: &[PlannedTopic]) -> Result<u32> {
     // A topic takes its name and its id. No name has a space.
     let keys = |topic: &TopicRow| [metric_name(&topic.name), format!("id {}", topic.id)];
-    let mut taken = SortedSet::new();
+    let mut taken = BTreeSet::new();
     taken.extend(new.iter().flat_map(|(topic, _)| keys(topic)));
     let live = || present.iter().filter(|topic| topic.state == TopicState::Live);
     if let Some(TopicRow { name, .. }) =

@@ -1,8 +1,10 @@
 //! The log in the directory of a partition, as Kafka would find it after its recovery. Indexes are not read.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, Offset, Record, RecordBatch, convert::BatchFilter};
 use ottla_storage_tools::offline::failed;
 
@@ -24,7 +26,7 @@ pub struct KafkaLog {
     pub(crate) recovery_point: Offset,
     /// Kafka has compacted the records before this offset.
     pub(crate) cleaned_end: Offset,
-    segments: SortedMap<Offset, PathBuf>,
+    segments: BTreeMap<Offset, PathBuf>,
 }
 
 /// The contents that a reader of a log finds.
@@ -48,7 +50,7 @@ impl KafkaLog {
                 .iter()
                 .filter_map(move |name| Some((parse_offset(name.strip_suffix(suffix)?)?, dir.join(name))))
         };
-        let mut segments = SortedMap::new();
+        let mut segments = BTreeMap::new();
         segments.extend(with(".log"));
         let cleaned = names.iter().filter(|name| name.ends_with(".cleaned"));
         let unfinished = cleaned.filter_map(|name| parse_offset(name.split_once('.')?.0)).min();

@@ -1,13 +1,13 @@
 //! One directory of `log.dirs` or `metadata.log.dir`, and its text files.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{self, ErrorKind, Read},
     path::{Path, PathBuf},
 };
 
 use ottla_engine::{PARTITIONS_MAX, validate};
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Offset, TopicId};
 use ottla_storage_tools::offline::failed;
 use rustix::{
@@ -39,11 +39,11 @@ pub struct LogDir {
     /// Whether the cluster's metadata is in ZooKeeper.
     pub(crate) uses_zookeeper: bool,
     /// By the name of the partition's directory.
-    pub(crate) log_starts: SortedMap<String, Offset>,
+    pub(crate) log_starts: BTreeMap<String, Offset>,
     /// By the name of the partition's directory.
-    pub(crate) recovery_points: SortedMap<String, Offset>,
+    pub(crate) recovery_points: BTreeMap<String, Offset>,
     /// By the name of the partition's directory.
-    pub(crate) cleaned_ends: SortedMap<String, Offset>,
+    pub(crate) cleaned_ends: BTreeMap<String, Offset>,
     _lock: Option<File>,
 }
 
@@ -115,7 +115,7 @@ pub(super) fn names(dir: &Path) -> Result<Vec<String>> {
     for entry in fs::read_dir(dir).map_err(failed(dir))? {
         names.extend(entry.map_err(failed(dir))?.file_name().into_string());
     }
-    names.lean_sort();
+    names.sort();
     Ok(names)
 }
 
@@ -145,9 +145,9 @@ fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim_start().strip_prefix(['=', ':'])?.trim()))
 }
 
-fn read_checkpoint(path: &Path) -> Result<SortedMap<String, Offset>> {
+fn read_checkpoint(path: &Path) -> Result<BTreeMap<String, Offset>> {
     let text = read_text(path)?;
-    let mut offsets = SortedMap::new();
+    let mut offsets = BTreeMap::new();
     offsets.extend(text.lines().skip(2).filter_map(|line| {
         let (partition, offset) = line.rsplit_once(' ')?;
         Some((partition.replace(' ', "-"), parse_offset(offset)?))

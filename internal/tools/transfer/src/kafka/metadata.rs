@@ -3,8 +3,9 @@
 //! A record's value has three varints (1, its type and its version), its fields in compact form, and its tagged fields.
 //! Kafka defines them in `metadata/src/main/resources/common/metadata/`.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::{acl_rows, validate};
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, TopicId};
 use ottla_storage::{AclRow, Random, SecurityRows, StoredSettings, UserRow};
 
@@ -42,15 +43,15 @@ const METADATA_VERSION: i16 = 21;
 /// The metadata of a cluster that an import needs.
 #[derive(Default)]
 pub struct Metadata {
-    pub(crate) topics: SortedMap<TopicId, Topic>,
+    pub(crate) topics: BTreeMap<TopicId, Topic>,
     /// By the topic's name.
-    pub(crate) topic_settings: SortedMap<String, StoredSettings>,
+    pub(crate) topic_settings: BTreeMap<String, StoredSettings>,
     /// By the broker's id, which is empty for all brokers.
-    pub(crate) broker_settings: SortedMap<String, StoredSettings>,
+    pub(crate) broker_settings: BTreeMap<String, StoredSettings>,
     pub(crate) next_producer_id: i64,
-    pub(crate) acls: SortedMap<[u8; 16], AclRow>,
+    pub(crate) acls: BTreeMap<[u8; 16], AclRow>,
     /// By name and mechanism.
-    pub(crate) users: SortedMap<(String, i8), UserRow>,
+    pub(crate) users: BTreeMap<(String, i8), UserRow>,
     /// Whether there were quotas, delegation tokens, or settings of groups or client metrics.
     pub(crate) has_more: bool,
     /// The records of a transaction that has not ended (KIP-868).
@@ -60,7 +61,7 @@ pub struct Metadata {
 /// A topic with a valid name.
 pub(crate) struct Topic {
     pub(crate) name: String,
-    pub(crate) partitions: SortedMap<usize, Partition>,
+    pub(crate) partitions: BTreeMap<usize, Partition>,
 }
 
 /// The state of a partition.
@@ -124,7 +125,7 @@ impl Metadata {
             }
             (TOPIC, _) => {
                 let name = fields.compact_string().filter(|name| validate(name).is_ok())?;
-                self.topics.insert(TopicId(fields.array()?), Topic { name, partitions: SortedMap::new() });
+                self.topics.insert(TopicId(fields.array()?), Topic { name, partitions: BTreeMap::new() });
             }
             (REMOVE_TOPIC, _) => {
                 self.topic_settings.remove(&self.topics.remove(&TopicId(fields.array()?))?.name);

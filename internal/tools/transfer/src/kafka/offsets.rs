@@ -1,8 +1,7 @@
 //! The committed offsets in `__consumer_offsets`: `OffsetCommitKey` and `OffsetCommitValue`, versions 0 to 4.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, Offset, Outcome, ProducerId, Record, RecordBatch, TopicId};
 use ottla_storage::OffsetRow;
 
@@ -18,7 +17,7 @@ pub(crate) const TOPIC: &str = "__consumer_offsets";
 pub(crate) const PARTITIONS: usize = 50;
 
 /// Commits by group, topic and partition.
-type Commits = SortedMap<(String, String, i32), Commit>;
+type Commits = BTreeMap<(String, String, i32), Commit>;
 
 /// A committed offset.
 pub struct Commit {
@@ -35,7 +34,7 @@ pub struct Commit {
 #[derive(Default)]
 pub struct Offsets {
     pub committed: Commits,
-    pending: SortedMap<ProducerId, Commits>,
+    pending: BTreeMap<ProducerId, Commits>,
 }
 
 impl Offsets {

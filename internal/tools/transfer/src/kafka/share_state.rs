@@ -1,13 +1,14 @@
 //! The keys in `__share_group_state`: `ShareSnapshotKey` and `ShareUpdateKey`, which have the same fields.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_records::{Record, TopicId};
 
 use super::fields::Fields;
 
 /// Each share group with a topic and a partition in which it has a state.
 #[derive(Default)]
-pub(crate) struct SharePartitions(pub(crate) SortedSet<(String, TopicId, i32)>);
+pub(crate) struct SharePartitions(pub(crate) BTreeSet<(String, TopicId, i32)>);
 
 impl SharePartitions {
     /// Applies the next record. `None` if it is invalid.

@@ -1,7 +1,8 @@
 //! The transactional ids in `__transaction_state`: `TransactionLogValue`, versions 0 and 1.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::coordinator::transaction::Imported;
-use ottla_lean::SortedMap;
 use ottla_records::{Outcome, ProducerId, ProducerInstance, Record};
 
 use super::fields::Fields;
@@ -17,9 +18,9 @@ const DEAD: i8 = 6;
 #[derive(Default)]
 pub struct TransactionalIds {
     /// Their states after the import, which aborts open transactions.
-    pub all: SortedMap<String, Imported>,
+    pub all: BTreeMap<String, Imported>,
     /// The producers whose commits Kafka would complete at its next start.
-    committing: SortedMap<String, ProducerId>,
+    committing: BTreeMap<String, ProducerId>,
 }
 
 impl TransactionalIds {

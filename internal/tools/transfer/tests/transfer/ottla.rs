@@ -2,12 +2,12 @@
 
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, Batches, RecordBatch};
 use ottla_storage::{
     AbortedSearch, Log, LogSettings, ManualClock, ReadPiece, ReadRequest, SeededRandom, Storage,
@@ -96,8 +96,8 @@ impl Ottla {
     }
 
     /// Checks the directory, and reads all partitions as a broker does.
-    pub async fn read(&self) -> SortedMap<String, Seen> {
-        let (topics, mut all) = (self.stored().topics, SortedMap::new());
+    pub async fn read(&self) -> BTreeMap<String, Seen> {
+        let (topics, mut all) = (self.stored().topics, BTreeMap::new());
         let storage = self.start();
         for topic in topics {
             for (index, id) in topic.logs.iter().enumerate() {
@@ -146,7 +146,7 @@ async fn read(log: &Arc<dyn Log>) -> Seen {
 }
 
 /// All files below a directory.
-pub fn files(dir: &Path) -> SortedMap<PathBuf, Vec<u8>> {
+pub fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     paths
         .flat_map(

@@ -1,8 +1,10 @@
 //! The connections of one client, and its requests about partitions. A function returns `None` if the client must try again.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
+};
 
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Records as Field, Request, Uuid,
     messages::{
@@ -41,12 +43,12 @@ pub struct Connections {
     client_id: &'static str,
     /// The name of the library in ApiVersions.
     software: Option<&'static str>,
-    open: SortedMap<SocketAddr, TestClient>,
+    open: BTreeMap<SocketAddr, TestClient>,
 }
 
 impl Connections {
     pub fn new(client_id: &'static str, software: Option<&'static str>) -> Self {
-        Self { client_id, software, open: SortedMap::new() }
+        Self { client_id, software, open: BTreeMap::new() }
     }
 
     /// Other connections of the same client.

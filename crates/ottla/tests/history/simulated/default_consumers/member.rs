@@ -1,8 +1,11 @@
 //! A model of a consumer with the default settings of its library.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::ErrorCode;
 
 use super::{
@@ -36,7 +39,7 @@ pub struct Group {
     pub topics: Vec<&'static str>,
     pub has_committed: bool,
     /// The numbers of the records that a member has got.
-    pub delivered: SortedSet<u64>,
+    pub delivered: BTreeSet<u64>,
     /// How many fetches were out of range.
     pub resets: usize,
 }
@@ -60,14 +63,14 @@ pub struct Member {
     membership: Membership,
     /// The subscribed topics that exist. `None` before the first answer.
     topics: Option<Vec<Topic>>,
-    positions: SortedMap<Partition, Position>,
+    positions: BTreeMap<Partition, Position>,
     heartbeat_at: Duration,
     commit_at: Duration,
 }
 
 impl Group {
     pub fn new(id: &'static str, library: Library, protocol: Protocol, topics: Vec<&'static str>) -> Self {
-        Self { id, library, protocol, topics, has_committed: false, delivered: SortedSet::new(), resets: 0 }
+        Self { id, library, protocol, topics, has_committed: false, delivered: BTreeSet::new(), resets: 0 }
     }
 }
 
@@ -84,7 +87,7 @@ impl Member {
             connections: Connections::new(group.id, software),
             membership: Membership::new(group.id, group.protocol, seed),
             topics: None,
-            positions: SortedMap::new(),
+            positions: BTreeMap::new(),
             heartbeat_at: Duration::ZERO,
             commit_at: Duration::ZERO,
         }
@@ -217,7 +220,7 @@ impl Member {
 
     /// Returns whether a reset has begun.
     fn fetch(&mut self, group: &mut Group) -> bool {
-        let (mut by_leader, mut out_of_range) = (SortedMap::<_, Vec<_>>::new(), Vec::new());
+        let (mut by_leader, mut out_of_range) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for (&partition, position) in &self.positions {
             if let (Position::At { offset, .. }, Some(leader)) = (*position, self.leader(partition)) {
                 by_leader.entry(leader).or_default().push((partition, offset));

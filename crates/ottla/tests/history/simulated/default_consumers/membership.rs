@@ -1,8 +1,7 @@
 //! A member's requests to its coordinator, in both group protocols. No function waits for another member.
 
-use std::{io::ErrorKind, net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, io::ErrorKind, net::SocketAddr, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     ErrorCode, Request, Str, Uuid,
     messages::{
@@ -43,7 +42,7 @@ pub enum Change {
     Rebalance,
     /// The member is no longer in the group, and has lost its partitions.
     Lost,
-    Assigned(SortedSet<Partition>),
+    Assigned(BTreeSet<Partition>),
 }
 
 enum Phase {
@@ -234,7 +233,7 @@ impl Membership {
                     self.phase = Phase::Inside;
                     let (_, assignment) =
                         ConsumerProtocolAssignment::from_versioned_bytes(&answer.assignment).unwrap();
-                    let mut assigned = SortedSet::new();
+                    let mut assigned = BTreeSet::new();
                     for TopicPartition { topic, partitions, .. } in assignment.assigned_partitions {
                         let name = subscription.iter().find(|name| ***name == *topic);
                         assigned.extend(partitions.iter().filter_map(|index| Some((*name?, *index))));
@@ -267,7 +266,7 @@ impl Membership {
             self.target =
                 assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();
         }
-        let mut assigned = SortedSet::new();
+        let mut assigned = BTreeSet::new();
         self.owned.clear();
         for (topic_id, partitions) in self.target.iter().cloned() {
             if let Some(topic) = topics.iter().find(|it| it.id == topic_id) {

@@ -16,9 +16,8 @@ mod connections;
 mod member;
 mod membership;
 
-use std::{thread, time::Duration};
+use std::{collections::BTreeSet, thread, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_simulator::simulate;
 use ottla_storage::Clock;
 
@@ -261,7 +260,7 @@ impl Run<'_> {
         for it in &self.applications {
             let (id, skipped) = (it.group.id, skipped(it));
             assert!(skipped.is_empty(), "group {id} has skipped {skipped:?}");
-            let older = SortedSet::from_iter(it.group.delivered.range(..it.first_record.unwrap_or(0)));
+            let older = BTreeSet::from_iter(it.group.delivered.range(..it.first_record.unwrap_or(0)));
             assert!(older.is_empty(), "group {id} has got the older records {older:?}");
         }
         for index in stopped {

@@ -13,10 +13,13 @@ mod stored;
 mod syncs;
 mod well_behaved;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::{SortedMap, SortedSet};
 
 use super::*;
 use crate::{InstanceId, Token};
@@ -74,8 +77,8 @@ struct Fixture {
     now: Duration,
     requests: u64,
     /// Answers that the test has not checked yet.
-    answers: SortedMap<Token, Answer>,
-    answered: SortedSet<Token>,
+    answers: BTreeMap<Token, Answer>,
+    answered: BTreeSet<Token>,
     stored: Vec<Stored>,
 }
 
@@ -93,8 +96,8 @@ impl Fixture {
             group,
             now,
             requests: 0,
-            answers: SortedMap::new(),
-            answered: SortedSet::new(),
+            answers: BTreeMap::new(),
+            answered: BTreeSet::new(),
             stored: Vec::new(),
         }
     }

@@ -10,9 +10,8 @@
 //!
 //! `OTTLA_GROUP_CASES=10000` runs more sequences.
 
-use std::env;
+use std::{collections::BTreeMap, env};
 
-use ottla_lean::SortedMap;
 use proptest::prelude::*;
 
 use super::*;
@@ -112,7 +111,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct GenerationAnswers {
     protocol: Option<Arc<str>>,
     leader: Option<MemberId>,
-    assignments: Option<SortedMap<MemberId, Bytes>>,
+    assignments: Option<BTreeMap<MemberId, Bytes>>,
 }
 
 /// The clients and the answers that they got.
@@ -121,10 +120,10 @@ struct Model {
     ids: [Option<MemberId>; CLIENTS],
     fresh: u64,
     /// The waiting requests: the client of each, and the member id it sent.
-    waiting: SortedMap<Token, (usize, Option<MemberId>)>,
-    generations: SortedMap<Generation, GenerationAnswers>,
+    waiting: BTreeMap<Token, (usize, Option<MemberId>)>,
+    generations: BTreeMap<Generation, GenerationAnswers>,
     /// The previous id of each replaced static member.
-    before: SortedMap<MemberId, MemberId>,
+    before: BTreeMap<MemberId, MemberId>,
     settings: Arc<ClassicSettings>,
 }
 
@@ -135,9 +134,9 @@ impl Model {
             fixture: Fixture::over(ClassicGroup::new(settings.clone()), secs(1000)),
             ids: [const { None }; CLIENTS],
             fresh: 0,
-            waiting: SortedMap::new(),
-            generations: SortedMap::new(),
-            before: SortedMap::new(),
+            waiting: BTreeMap::new(),
+            generations: BTreeMap::new(),
+            before: BTreeMap::new(),
             settings,
         }
     }
@@ -254,7 +253,7 @@ impl Model {
                 Some(claim.member_id),
                 "only the leader assigns"
             );
-            let given: SortedMap<_, _> = assignments.into_iter().collect();
+            let given: BTreeMap<_, _> = assignments.into_iter().collect();
             let all = stored.members.iter().map(|member| {
                 let assignment = given.get(&member.member_id).cloned().unwrap_or_default();
                 assert_eq!(member.assignment, assignment);

@@ -7,7 +7,6 @@
 //! its generation or its membership was not stored and is lost. Once the other members are gone, all
 //! well-behaved members are in one stable generation.
 
-use ottla_lean::LeanSort;
 use proptest::prelude::*;
 
 use super::{model::cases, *};
@@ -253,7 +252,7 @@ impl Simulation {
     fn check_settled(&mut self) {
         assert_eq!(self.fixture.group.state(), GroupState::Stable);
         let mut ids: Vec<_> = self.well_behaved.iter().map(|own| own.id.clone().expect("an id")).collect();
-        ids.lean_sort();
+        ids.sort();
         assert_eq!(self.fixture.ids(), ids);
         for own in &self.well_behaved {
             assert!(matches!(own.stage, Stage::Works), "{own:?}");

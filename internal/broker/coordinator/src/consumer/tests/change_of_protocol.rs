@@ -1,10 +1,13 @@
 //! A group whose clients switch between the classic protocol and KIP-848 at any moment, while the broker
 //! restarts. No two clients ever use the same partition, and in the end every partition is used.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{PartitionIndex, TopicId};
 use proptest::{collection::vec, prelude::*};
 
@@ -48,7 +51,7 @@ fn named(bytes: &[u8]) -> NamedPartitions {
     vec![("one".into(), bytes.iter().map(|index| PartitionIndex(i32::from(*index))).collect())]
 }
 
-fn bytes(partitions: &SortedSet<i32>) -> Bytes {
+fn bytes(partitions: &BTreeSet<i32>) -> Bytes {
     partitions.iter().map(|index| *index as u8).collect()
 }
 
@@ -280,14 +283,14 @@ struct Client {
     kind: Kind,
     id: String,
     epoch: i32,
-    uses: SortedSet<i32>,
+    uses: BTreeSet<i32>,
     next: Next,
 }
 
 impl Client {
     fn new(number: usize, kind: Kind, incarnation: usize) -> Self {
         let id = if kind == Kind::Kip848 { format!("{number}-{incarnation}") } else { String::new() };
-        Self { number, kind, id, epoch: 0, uses: SortedSet::new(), next: Next::Join }
+        Self { number, kind, id, epoch: 0, uses: BTreeSet::new(), next: Next::Join }
     }
 
     /// The client is no longer a member and stops using its partitions.
@@ -360,7 +363,7 @@ impl Client {
                 self.next = Next::Sync(lead(&joined));
             }
             classic::Answer::Synced(synced) => {
-                let assigned: SortedSet<i32> = synced.assignment.iter().map(|it| i32::from(*it)).collect();
+                let assigned: BTreeSet<i32> = synced.assignment.iter().map(|it| i32::from(*it)).collect();
                 let gives_up = !self.uses.is_subset(&assigned);
                 self.uses = assigned;
                 self.next = if gives_up { Next::Join } else { Next::Heartbeat };
@@ -466,7 +469,7 @@ impl Simulation {
                 let after = Client::new(number, kind, self.fresh);
                 let before = std::mem::replace(&mut self.clients[number], after);
                 if says_so && before.kind == Kind::Kip848 && before.epoch > 0 {
-                    let mut last = Client { uses: SortedSet::new(), epoch: -1, ..before };
+                    let mut last = Client { uses: BTreeSet::new(), epoch: -1, ..before };
                     last.heartbeat(&mut self.broker);
                 } else if says_so && before.kind != Kind::Kip848 {
                     self.broker.leave(&before.id);
@@ -480,7 +483,7 @@ impl Simulation {
                 client.hear(answer);
             }
         }
-        let mut users = SortedMap::new();
+        let mut users = BTreeMap::new();
         for client in &self.clients {
             for partition in &client.uses {
                 let other = users.insert(*partition, client.number);

@@ -12,9 +12,12 @@ mod states;
 mod storing;
 mod subscribing;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{PartitionIndex, TopicId};
 
 use super::{
@@ -28,7 +31,7 @@ use crate::{
 
 /// The topics of a broker.
 #[derive(Clone, Debug, Default)]
-struct TestTopics(SortedMap<Arc<str>, TopicInfo>);
+struct TestTopics(BTreeMap<Arc<str>, TopicInfo>);
 
 impl Topics for TestTopics {
     fn topic(&self, name: &str) -> Option<TopicInfo> {
@@ -53,8 +56,8 @@ struct Fixture {
     catalog: TestTopics,
     now: Duration,
     /// The state changes that occurred.
-    group_changes: SortedSet<GroupChange>,
-    member_changes: SortedSet<MemberChange>,
+    group_changes: BTreeSet<GroupChange>,
+    member_changes: BTreeSet<MemberChange>,
 }
 
 const fn s(seconds: u64) -> Duration {
@@ -159,8 +162,8 @@ impl Fixture {
             stored: Stored::default(),
             catalog,
             now: s(100),
-            group_changes: SortedSet::new(),
-            member_changes: SortedSet::new(),
+            group_changes: BTreeSet::new(),
+            member_changes: BTreeSet::new(),
         }
     }
 
@@ -244,12 +247,12 @@ impl Fixture {
         effects
     }
 
-    fn states(&self) -> SortedMap<MemberId, MemberState> {
+    fn states(&self) -> BTreeMap<MemberId, MemberState> {
         self.group.members.iter().map(|(id, member)| (id.clone(), member.current.state)).collect()
     }
 
     /// Records the state changes of a step. Each must be in the diagram.
-    fn observe(&mut self, before: GroupState, members: &SortedMap<MemberId, MemberState>) {
+    fn observe(&mut self, before: GroupState, members: &BTreeMap<MemberId, MemberState>) {
         let change = (before, self.group.state());
         if change.0 != change.1 {
             assert!(GROUP.contains(&change), "{change:?} is not in the diagram");
@@ -270,7 +273,7 @@ impl Fixture {
     fn check(&self) {
         assert!(self.group.assignment_epoch() <= self.group.epoch());
         // No partition belongs to two members, and `held` matches the members' partitions.
-        let mut held = SortedSet::new();
+        let mut held = BTreeSet::new();
         for member in self.group.members.values() {
             let current = &member.current;
             for partition in current.held() {

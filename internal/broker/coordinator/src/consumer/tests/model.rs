@@ -5,7 +5,8 @@
 //! until the client has revoked it. Two clients must never own the same partition. `OTTLA_GROUP_CASES` sets
 //! the number of sequences.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use proptest::prelude::*;
 
 use super::*;
@@ -65,7 +66,7 @@ struct Client {
     /// Zero if it must join.
     epoch: i32,
     topics: u8,
-    has: SortedSet<TopicPartition>,
+    has: BTreeSet<TopicPartition>,
     /// Its new assignment, if it has not applied it yet.
     told: Option<Assignment>,
     /// Whether it must report its partitions, because it has applied an assignment.
@@ -90,7 +91,7 @@ struct MemberTimes {
 struct Model {
     fixture: Fixture,
     clients: Vec<Client>,
-    heard: SortedMap<MemberId, MemberTimes>,
+    heard: BTreeMap<MemberId, MemberTimes>,
     next_topic: u8,
 }
 
@@ -102,7 +103,7 @@ impl Client {
             state: ClientState::Ended,
             epoch: 0,
             topics: 1,
-            has: SortedSet::new(),
+            has: BTreeSet::new(),
             told: None,
             confirms: false,
             unsure: false,
@@ -183,7 +184,7 @@ impl Model {
     fn new(assignment_interval: Duration) -> Self {
         let settings = ConsumerSettings { session_timeout: SESSION, assignment_interval, ..prompt() };
         let clients = (0..CLIENTS).map(Client::new).collect();
-        Self { fixture: Fixture::new(settings), clients, heard: SortedMap::new(), next_topic: 10 }
+        Self { fixture: Fixture::new(settings), clients, heard: BTreeMap::new(), next_topic: 10 }
     }
 
     fn happen(&mut self, event: Event) {
@@ -214,7 +215,7 @@ impl Model {
 
     /// Checks that no two clients own the same partition.
     fn check(&self) {
-        let mut all = SortedMap::new();
+        let mut all = BTreeMap::new();
         for client in &self.clients {
             for partition in &client.has {
                 let other = all.insert(*partition, client.number);
@@ -409,7 +410,7 @@ impl Model {
         let group = &self.fixture.group;
         let state = if running.is_empty() { GroupState::Empty } else { GroupState::Stable };
         assert_eq!(group.state(), state, "{:?}", group.describe(&self.fixture.catalog));
-        let mut wanted = SortedSet::new();
+        let mut wanted = BTreeSet::new();
         for client in &running {
             let id = client.id();
             assert_eq!(client.epoch, group.assignment_epoch().0);
@@ -419,7 +420,7 @@ impl Model {
                 wanted.extend((0..info.partitions).map(|n| at(info.id.0[0], n as i32)));
             }
         }
-        let had: SortedSet<_> = running.iter().flat_map(|client| client.has.iter().copied()).collect();
+        let had: BTreeSet<_> = running.iter().flat_map(|client| client.has.iter().copied()).collect();
         assert_eq!(had, wanted);
     }
 }

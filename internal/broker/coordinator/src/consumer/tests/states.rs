@@ -1,6 +1,6 @@
 //! Goes through all state changes in the diagram.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
 
 use super::*;
 
@@ -75,8 +75,8 @@ fn every_state_change_in_the_diagram_occurs() {
     fixture.accepted(Heartbeat { topics: Some(vec![]), ..plain_heartbeat("c", 3) });
     tours.push(fixture);
 
-    let group: SortedSet<_> = tours.iter().flat_map(|tour| tour.group_changes.clone()).collect();
-    let member: SortedSet<_> = tours.iter().flat_map(|tour| tour.member_changes.clone()).collect();
+    let group: BTreeSet<_> = tours.iter().flat_map(|tour| tour.group_changes.clone()).collect();
+    let member: BTreeSet<_> = tours.iter().flat_map(|tour| tour.member_changes.clone()).collect();
     assert_eq!(group, GROUP.into());
     assert_eq!(member, MEMBER.into());
 }

@@ -1,8 +1,7 @@
 //! Late answers, crashes, outages and pages, and a seeded model of the whole window.
 
-use std::{mem, ops::Range, time::Duration};
+use std::{collections::BTreeMap, mem, ops::Range, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_sweep::sample_or_full;
 use proptest::{
     prelude::*,
@@ -32,14 +31,14 @@ struct Partition {
     rules: Rules,
     log_end: i64,
     now: Duration,
-    pages: SortedMap<u32, Vec<Run>>,
+    pages: BTreeMap<u32, Vec<Run>>,
     pages_written: u32,
 }
 
 impl Partition {
     fn new(log_end: i64, rules: Rules) -> Self {
         let window = Window::new(0, History::default(), Vec::new()).unwrap();
-        Self { window, rules, log_end, now: SECOND, pages: SortedMap::new(), pages_written: 0 }
+        Self { window, rules, log_end, now: SECOND, pages: BTreeMap::new(), pages_written: 0 }
     }
 
     fn pass(&mut self, time: Duration) {

@@ -1,6 +1,5 @@
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_records::LogId;
 use ottla_storage_memory::MemoryLog;
 
@@ -107,7 +106,7 @@ async fn a_topic_gets_more_partitions() {
         topic.partitions[4].clone().downcast::<MemoryLog>().settings().retention_age,
         Some(Duration::from_secs(5))
     );
-    let ids: SortedSet<LogId> = topic.partitions.iter().map(|log| log.id()).collect();
+    let ids: BTreeSet<LogId> = topic.partitions.iter().map(|log| log.id()).collect();
     assert_eq!(ids.len(), 5);
     let next = restart(&broker, &[]).await;
     assert_eq!(next.topics().named("a").unwrap().partitions.len(), 5);

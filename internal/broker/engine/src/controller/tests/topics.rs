@@ -1,6 +1,5 @@
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::LeanSort;
 use ottla_storage::{SeededRandom, StateStoreError};
 use ottla_storage_memory::MemoryStorage;
 use tokio::time::timeout;
@@ -66,7 +65,7 @@ fn ids_do_not_begin_with_a_dash() {
     let random = SeededRandom::new(3);
     let mut ids: Vec<String> = (0..1000).map(|_| fresh_id(&random).to_string()).collect();
     assert!(ids.iter().all(|id| !id.starts_with('-')));
-    ids.lean_sort();
+    ids.sort();
     ids.dedup();
     assert_eq!(ids.len(), 1000);
 }

@@ -1,7 +1,5 @@
 //! Groups that change their protocol while they have members.
 
-use ottla_lean::task::spawn;
-
 use super::*;
 
 fn sync_of(member: &Member, assignments: Vec<(MemberId, Bytes)>) -> SyncRequest {
@@ -77,7 +75,7 @@ async fn a_waiting_classic_member_must_rejoin_when_the_protocol_changes() {
     let fixture = Fixture::new().await;
     fixture.alone().await;
     let groups = fixture.groups.clone();
-    let waiting = spawn(async move { groups.join(GROUP, joining(None, "b")).await });
+    let waiting = tokio::spawn(async move { groups.join(GROUP, joining(None, "b")).await });
     fixture.until(async || (members_of_classic(&fixture).await == 2).then_some(())).await;
     fixture.groups.consumer_heartbeat(GROUP, None, heartbeat(0, true)).await.unwrap();
     let told = waiting.await.unwrap().unwrap_err();
@@ -92,7 +90,7 @@ async fn a_static_member_that_changes_its_protocol_gets_free_partitions() {
     fixture.groups.join(GROUP, of_static("s1", joining(None, "a"))).await.unwrap();
     let groups = fixture.groups.clone();
     let second = of_static("s2", joining(None, "b"));
-    let waiting = spawn(async move { groups.join(GROUP, second).await });
+    let waiting = tokio::spawn(async move { groups.join(GROUP, second).await });
     fixture.until(async || (members_of_classic(&fixture).await == 2).then_some(())).await;
     let first = fixture.groups.join(GROUP, of_static("s1", joining(Some("a"), "c"))).await.unwrap();
     let second = waiting.await.unwrap().unwrap();

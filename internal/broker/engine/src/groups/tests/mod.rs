@@ -18,12 +18,12 @@ use ottla_coordinator::{
     classic::{self, Joined, Joining, Protocol, Refusal},
     consumer::{self, EmbeddedProtocol, Heartbeat, Subscription},
 };
-use ottla_lean::task::{JoinHandle, spawn};
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     GroupKind, ManualClock, OffsetKey, OffsetRow, OffsetStore, SeededRandom, StateStoreError,
 };
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use tokio::task::JoinHandle;
 
 use super::{
     CommitClaim, FetchClaim, GroupDescription, GroupError, GroupSettings, Groups, LeavingMember, Member,
@@ -99,7 +99,7 @@ impl Fixture {
         };
         let (mut owner, groups) = Owner::load(broker.group_parts(), settings).await.unwrap();
         owner.scheduler.memberless_max = 2;
-        (groups, spawn(owner.run()))
+        (groups, tokio::spawn(owner.run()))
     }
 
     /// Stops the owner of the groups and starts another one with the same rows.

@@ -1,6 +1,6 @@
 //! Tests of committed offsets: fetching them, deleting them alone or with their topic, and expiry.
 
-use ottla_lean::task::spawn_blocking;
+use tokio::task::spawn_blocking;
 
 use super::*;
 

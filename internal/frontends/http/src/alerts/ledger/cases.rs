@@ -3,10 +3,12 @@
 //! A code has entries for its [most important](by_importance) cases, and one entry with a [`Fold`] for all others. A new case is news in
 //! both places, and a case that moves into the fold has not ended.
 
-use std::mem;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 use ottla_health::{Weight, by_importance};
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_storage::conditions::{Fingerprint, fingerprint};
 
 use super::{CALM_MIN, Entry, Ledger, MEMORY, Told, fold::Fold, key, rank};
@@ -37,7 +39,7 @@ impl Ledger {
         let are_revealed = (unidentified as u64) < were_unidentified;
         let (cases, earlier_untold) = (present_cases(findings), fold.untold);
         let named = self.entries.iter().enumerate().filter(|(_, it)| it.finding.code == code);
-        let named = SortedMap::from_iter(named.map(|(at, it)| (fingerprint(&it.finding.subject), at)));
+        let named = BTreeMap::from_iter(named.map(|(at, it)| (fingerprint(&it.finding.subject), at)));
         for (&case, &Present { size, finding }) in &cases {
             match named.get(&case).map(|at| &mut self.entries[*at]) {
                 Some(entry) if finding.folded == 0 => entry.note(finding.clone(), now),
@@ -121,7 +123,7 @@ impl Ledger {
         }
     }
 
-    fn codes(&self) -> SortedSet<String> {
+    fn codes(&self) -> BTreeSet<String> {
         self.entries.iter().map(|it| it.finding.code.clone()).collect()
     }
 
@@ -130,7 +132,7 @@ impl Ledger {
         let counted = Vec::from_iter((0..self.entries.len()).filter(|at| is_counted(&self.entries[*at])));
         let order = by_importance(&Vec::from_iter(counted.iter().map(|at| self.entries[*at].weight())));
         let mut excess = Vec::from_iter(order.into_iter().skip(kept).map(|at| counted[at]));
-        excess.lean_sort();
+        excess.sort();
         excess
     }
 }
@@ -175,8 +177,8 @@ impl Entry {
 }
 
 /// The cases in the findings of one code. Several brokers can have a case with the same subject, and the largest stands for it.
-fn present_cases<'a>(findings: &[&'a Finding]) -> SortedMap<Fingerprint, Present<'a>> {
-    let mut cases = SortedMap::<_, Present<'_>>::new();
+fn present_cases<'a>(findings: &[&'a Finding]) -> BTreeMap<Fingerprint, Present<'a>> {
+    let mut cases = BTreeMap::<_, Present<'_>>::new();
     for &finding in findings {
         let own = (finding.folded == 0).then(|| (fingerprint(&finding.subject), finding.size));
         for (case, size) in own.into_iter().chain(finding.fingerprints.iter().copied()) {

@@ -2,7 +2,6 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, mem};
 
-use ottla_lean::LeanSort;
 use ottla_storage::conditions::Fingerprint;
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +56,7 @@ impl Fold {
         let (present, mut absent): (Vec<_>, Vec<_>) =
             mem::take(&mut self.cases).into_iter().partition(|it| is_present(it.0));
         absent.retain(|(_, (_, seen_at))| *seen_at > ended_at);
-        absent.lean_sort_by_key(|(_, (_, seen_at))| Reverse(*seen_at));
+        absent.sort_by_key(|(_, (_, seen_at))| Reverse(*seen_at));
         absent.truncate(ABSENT_MAX);
         self.cases.extend(present.into_iter().chain(absent));
     }

@@ -6,9 +6,8 @@
 mod cases;
 mod fold;
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::crc::crc32c;
 use ottla_storage::conditions::fingerprint;
 use serde::{Deserialize, Serialize};
@@ -155,7 +154,7 @@ impl Ledger {
             // So the operator hears again of the faults that remain.
             self.entries.iter_mut().for_each(|it| it.is_quiet = true);
         }
-        let mut by_code = SortedMap::<&str, Vec<&Finding>>::new();
+        let mut by_code = BTreeMap::<&str, Vec<&Finding>>::new();
         report.findings.iter().for_each(|it| by_code.entry(key(it).0).or_default().push(it));
         for entry in self.entries.iter_mut().filter(|it| !matches!(it.told, Told::Ended)) {
             if !by_code.get(key(&entry.finding).0).is_some_and(|findings| entry.is_among(findings)) {
@@ -196,7 +195,7 @@ impl Ledger {
         let mut changes = Vec::from_iter(
             self.entries.iter().filter_map(|it| Some((it.change(now)?, it.told_finding(now)))),
         );
-        changes.lean_sort_by(|(one, first), (other, second)| {
+        changes.sort_by(|(one, first), (other, second)| {
             one.cmp(other).then_with(|| place_in_message(first).cmp(&place_in_message(second)))
         });
         changes

@@ -8,9 +8,9 @@ use ottla_engine::{
     Broker, RefusedFor, Topic,
     schemas::{RegistryUser, ValidationError, Validator},
 };
-use ottla_lean::task::{JoinHandle, spawn_blocking};
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs};
 use serde_json::value::RawValue;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{
     encode::Encoder,

@@ -263,7 +263,7 @@ impl WorkMemory {
 
 #[cfg(test)]
 mod tests {
-    use ottla_lean::task::spawn_blocking;
+    use tokio::task::spawn_blocking;
 
     use super::*;
 

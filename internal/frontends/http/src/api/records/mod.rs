@@ -29,13 +29,12 @@ use std::{panic::resume_unwind, thread, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{Topic, rules::Operation};
-use ottla_lean::task::spawn_blocking;
 use ottla_search::Analysis;
 use ottla_storage::Shard;
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
-    task::JoinSet,
+    task::{JoinSet, spawn_blocking},
     time::{Instant, sleep, timeout},
 };
 

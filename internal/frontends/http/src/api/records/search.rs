@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_budget::{Budget, Reservation};
 use ottla_engine::{Broker, Topic, read::Isolation};
-use ottla_lean::LeanSort;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::TimeQuery;
 use serde_json::{Value, json};
@@ -528,7 +527,7 @@ impl Search {
         selected: &mut [Selected],
     ) -> Result<Vec<Bytes>, Error> {
         let mut lines = Vec::from_iter(selected.iter().map(|_| None));
-        selected.lean_sort();
+        selected.sort();
         let partitions = Vec::from_iter(selected.chunk_by(|one, other| one.0 == other.0));
         for (at, mut rest) in partitions.iter().copied().enumerate() {
             if at % self.reads_at_once == 0 {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ottla_engine::{Followed, Topic, read::lookups_at_once, rules::Operation};
-use ottla_lean::LeanSort;
 use ottla_records::TopicId;
 use tokio::time::timeout;
 
@@ -42,7 +41,7 @@ impl Source {
             return Err(Error::unavailable("the database does not answer this broker; try again"));
         }
         let mut lacking = followed.reach(request.broker().ownership(), topic, &partitions, PATIENCE).await;
-        lacking.lean_sort();
+        lacking.sort();
         if let Some(first) = lacking.first() {
             let (error, all) = (Peers::of(request.broker()).not_leader(topic, *first), partitions.len());
             // A file cannot carry a warning. And any candidate for a key may have its newest record.

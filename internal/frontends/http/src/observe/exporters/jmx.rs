@@ -1,7 +1,8 @@
 //! The names that Prometheus's JMX exporter gives to Kafka's metrics with Strimzi's rules. Nothing of a JVM is here.
 
+use std::collections::BTreeMap;
+
 use ottla_engine::Topic;
-use ottla_lean::SortedMap;
 use ottla_storage::{Counter, GroupKind, LogTraffic, Shard};
 
 use super::scrape::{PartitionGauge, Scrape};
@@ -175,7 +176,7 @@ fn server(Scrape { out, broker, topics, view, .. }: &mut Scrape) {
 }
 
 fn connections(out: &mut Exposition, services: &Services) {
-    let (open, mut counts) = (services.broker().metrics().connections.all(), SortedMap::<&str, usize>::new());
+    let (open, mut counts) = (services.broker().metrics().connections.all(), BTreeMap::<&str, usize>::new());
     for connection in &open {
         *counts.entry(&connection.listener).or_default() += 1;
     }

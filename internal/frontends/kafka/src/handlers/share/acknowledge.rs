@@ -1,13 +1,12 @@
 //! ShareAcknowledge (79), versions 1 and 2: a member tells the outcomes of its records. ShareFetch carries acknowledgements too.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_engine::{
     coordinator::share::{Acknowledgement, Outcome},
     queues::follow_notes,
     settings::QueueSettings,
 };
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, FAILURE_NOTES, TaggedFields,
     messages::share_acknowledge::{
@@ -45,7 +44,7 @@ impl<'a> Answers<'a> {
 }
 
 /// Acknowledgements that have taken effect, or were refused. They may not be durable yet.
-pub(super) struct Begun(SortedMap<OffsetKey, Result<BoxFuture<Result<(), StateStoreError>>, Refusal>>);
+pub(super) struct Begun(BTreeMap<OffsetKey, Result<BoxFuture<Result<(), StateStoreError>>, Refusal>>);
 
 pub(crate) async fn answer(
     context: Context,
@@ -62,7 +61,7 @@ pub(crate) async fn answer(
             return ShareAcknowledgeResponse { error_code, error_message, ..Default::default() };
         }
     };
-    let mut batches = SortedMap::<_, Answers<'_>>::new();
+    let mut batches = BTreeMap::<_, Answers<'_>>::new();
     for (topic, partition) in
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
     {
@@ -103,11 +102,11 @@ pub(crate) async fn answer(
 pub(super) async fn begin(
     context: &Context,
     session: &Arc<ShareSession>,
-    answers: SortedMap<OffsetKey, Answers<'_>>,
+    answers: BTreeMap<OffsetKey, Answers<'_>>,
     is_renewal: bool,
     settings: &QueueSettings,
 ) -> Begun {
-    let mut begun = SortedMap::new();
+    let mut begun = BTreeMap::new();
     for (key, Answers { batches, notes }) in answers {
         let apply = async {
             let (topic, mut acknowledgements) = (context.shared_topic(key)?, read(&batches, is_renewal)?);
@@ -133,8 +132,8 @@ impl Begun {
     }
 
     /// Waits until they are durable. Returns the result of each partition.
-    pub(super) async fn finish(self, context: &Context) -> SortedMap<OffsetKey, Refusal> {
-        let mut results = SortedMap::new();
+    pub(super) async fn finish(self, context: &Context) -> BTreeMap<OffsetKey, Refusal> {
+        let mut results = BTreeMap::new();
         for (key, begun) in self.0 {
             let done = async { begun?.await.map_err(|error| context.refusal_of(&error.into())) };
             results.insert(key, done.await.err().unwrap_or_default());

@@ -1,14 +1,13 @@
 //! ShareFetch (78), versions 1 and 2: applies acknowledgements, and then acquires records. It answers as soon as it has any, whatever
 //! `min_bytes` is, because their locks run while it waits.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_engine::{
     coordinator::share::Acquired,
     queues::{Allowance, Cut, Pace, Queue, QueueError, QueueRequest, Taken, prepare_fetches},
 };
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode, Records,
     messages::share_fetch::{
@@ -40,7 +39,7 @@ const RECORD_LIMIT: i8 = 1;
 /// The partitions of a response. Those without news are left out.
 #[derive(Default)]
 struct Results {
-    partitions: SortedMap<OffsetKey, PartitionData>,
+    partitions: BTreeMap<OffsetKey, PartitionData>,
     records: Vec<Vec<Part>>,
     /// The number of acquired records.
     jobs: i64,
@@ -88,7 +87,7 @@ async fn respond(
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|it| (key_of(topic.topic_id, it.partition_index), it)));
-    let mut batches = SortedMap::<_, acknowledge::Answers<'_>>::new();
+    let mut batches = BTreeMap::<_, acknowledge::Answers<'_>>::new();
     for (key, partition) in named.clone().filter(|(_, it)| !it.acknowledgement_batches.is_empty()) {
         let each = partition.acknowledgement_batches.iter();
         let each = each.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));

@@ -1,13 +1,12 @@
 //! ShareGroupHeartbeat (76) and ShareGroupDescribe (77), version 1: the members of share groups.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_engine::{
     coordinator::{MemberEpoch, consumer::MemberDescription, share::Heartbeat},
     groups::{GroupDescription, GroupError},
     rules::{Operation, ResourceKind},
 };
-use ottla_lean::SortedSet;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -133,7 +132,7 @@ async fn describe_one(context: &Context, id: &str, has_operations: bool) -> Resu
         }
         None => return Err(refusal(ErrorCode::GROUP_ID_NOT_FOUND, format_args!("there is no group {id}"))),
     };
-    let topics = SortedSet::from_iter(group.members.iter().flat_map(|it| &it.assignment).map(|it| &*it.name));
+    let topics = BTreeSet::from_iter(group.members.iter().flat_map(|it| &it.assignment).map(|it| &*it.name));
     topics
         .into_iter()
         .try_for_each(|name| context.check_for_share(Operation::Describe, ResourceKind::Topic, name))?;

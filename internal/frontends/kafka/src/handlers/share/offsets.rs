@@ -1,6 +1,9 @@
 //! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92): the start offsets of share groups.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use ottla_engine::{
     Topic,
@@ -9,7 +12,6 @@ use ottla_engine::{
     queues::Progress,
     rules::{Operation, ResourceKind},
 };
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -54,7 +56,7 @@ pub(crate) async fn describe(
 async fn describe_topics(context: &Context, asked: &AskedGroup) -> Result<Vec<DescribedTopic>, Refusal> {
     context.check_for_share(Operation::Describe, ResourceKind::Group, &asked.group_id)?;
     let broker = context.broker();
-    let mut known = SortedMap::<Arc<str>, SortedMap<i32, Progress>>::new();
+    let mut known = BTreeMap::<Arc<str>, BTreeMap<i32, Progress>>::new();
     for progress in progress(context, &asked.group_id).await? {
         known.entry(progress.topic.name.clone()).or_default().insert(progress.partition, progress);
     }
@@ -203,7 +205,7 @@ pub(crate) async fn delete(
         let known = HashSet::<_>::from_iter(
             progress(&context, &request.group_id).await?.iter().map(|it| it.topic.id),
         );
-        let mut ids = SortedSet::new();
+        let mut ids = BTreeSet::new();
         let responses = Vec::from_iter(request.topics.iter().map(|asked| {
             let id = find(&context, &asked.topic_name).and_then(|topic| {
                 let unread = || {

@@ -9,12 +9,11 @@ use ottla_engine::{
     NAME_LEN_MAX,
     coordinator::streams::{InternalTopic, InternalTopics, Refusal, Subtopology, Topology},
 };
-use ottla_lean::LeanSort;
 use ottla_protocol::messages::streams_group_heartbeat::{self as wire, KeyValue, TopicInfo};
 
 pub(super) fn read(sent: &wire::Topology) -> Result<Arc<Topology>, Refusal> {
     let mut subtopologies = sent.subtopologies.iter().map(subtopology).collect::<Result<Vec<_>, _>>()?;
-    subtopologies.lean_sort_by(|one, other| one.id.cmp(&other.id));
+    subtopologies.sort_by(|one, other| one.id.cmp(&other.id));
     Ok(Arc::new(Topology { epoch: sent.epoch, subtopologies }))
 }
 

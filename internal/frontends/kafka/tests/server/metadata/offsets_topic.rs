@@ -1,6 +1,7 @@
 //! The records of `__consumer_offsets`. The suite `burrow` in `compat/` reads them with Kafka's own formatters.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
@@ -26,7 +27,7 @@ const TOPIC: &str = "__consumer_offsets";
 struct Reader {
     position: i64,
     epoch: Option<i32>,
-    values: SortedMap<Vec<u8>, Vec<u8>>,
+    values: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Reader {

@@ -1,8 +1,7 @@
 //! The handshakes of QoS 1 and 2, their order, and their repetition.
 
-use std::{thread, time::Duration};
+use std::{collections::BTreeSet, thread, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_storage::AppendError;
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{TestBroker, eventually};
@@ -43,7 +42,7 @@ fn a_resumed_session_repeats_each_unfinished_step_in_order_with_its_id() {
             publisher.publish(&Message::new("a", "x", qos));
             client.message()
         });
-        let ids = SortedSet::from_iter(sent.iter().map(|message| message.id));
+        let ids = BTreeSet::from_iter(sent.iter().map(|message| message.id));
         assert!(ids.len() == sent.len() && !ids.contains(&0), "{ids:?}");
         let [completed, released, acknowledged, open @ ..] = sent;
         for id in [completed.id, released.id] {

@@ -1,7 +1,5 @@
 //! Which messages a filter gets, and how subscriptions change and end.
 
-use ottla_lean::LeanSort;
-
 use super::{VERSIONS, narrow, persistent, transient};
 use crate::{
     client::{Got, Message, PUBACK, PUBCOMP, PUBREC, PUBREL},
@@ -89,7 +87,7 @@ fn each_copy_has_the_identifier_of_its_own_subscription() {
     }
     publish(&broker, "a", "");
     let mut properties = [(); 3].map(|()| client.take().properties);
-    properties.lean_sort();
+    properties.sort();
     assert_eq!(properties, [[0x0b, 1], [0x0b, 2], [0x0b, 3]]);
 }
 

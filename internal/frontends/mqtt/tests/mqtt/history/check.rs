@@ -1,6 +1,6 @@
 //! The history of a run, and its rules.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::device::{Device, TOPICS};
 
@@ -22,7 +22,7 @@ pub struct History {
     /// The records at the end, partition by partition.
     pub stored: Vec<Numbered>,
     /// The retained messages at the end.
-    pub retained: SortedMap<String, u32>,
+    pub retained: BTreeMap<String, u32>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -37,8 +37,8 @@ pub enum Anomaly {
 
 impl History {
     /// The first case of each anomaly.
-    pub fn anomalies(&self) -> SortedMap<Anomaly, String> {
-        let mut found = SortedMap::new();
+    pub fn anomalies(&self) -> BTreeMap<Anomaly, String> {
+        let mut found = BTreeMap::new();
         let mut report = |anomaly, detail| _ = found.entry(anomaly).or_insert(detail);
         let readers =
             [("the log", &self.stored), ("the visitor", &self.visited), ("the sleeper", &self.slept)];
@@ -61,7 +61,7 @@ impl History {
                 report(Anomaly::Lost, format!("{mark} for {reader}"));
             }
         }
-        let mut last = SortedMap::new();
+        let mut last = BTreeMap::new();
         last.extend(self.stored.iter().filter(|(topic, _)| topic != "probe").cloned());
         if self.retained != last {
             report(Anomaly::WrongRetained, format!("{:?} instead of {last:?}", self.retained));
@@ -94,7 +94,7 @@ pub fn notices_planted_anomalies(correct: &History) {
 fn check_numbers(device: &Device, numbers: &[u32], may_repeat: bool) -> Vec<(Anomaly, u32)> {
     // Messages with the same key keep their order. The route of machines gives each device one key.
     let keys = if device.name.starts_with("plants/") { 1 } else { TOPICS };
-    let (mut found, mut seen, mut last) = (Vec::new(), SortedSet::new(), SortedMap::new());
+    let (mut found, mut seen, mut last) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
     for &number in numbers {
         if !seen.insert(number) {
             found.extend((!may_repeat).then_some((Anomaly::Doubled, number)));

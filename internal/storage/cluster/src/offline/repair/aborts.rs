@@ -7,9 +7,8 @@
 //! Merging stops at lost rows, so the lists of segments come from owners that saw every marker. The state may come from an owner
 //! that loaded the log after such a loss. That owner keeps a transaction open until its producer's next marker.
 
-use std::{mem, ops::Range};
+use std::{collections::BTreeMap, mem, ops::Range};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, ProducerId, ProducerInstance};
 use ottla_storage::{Aborted, OpenTransaction, gaps::SKIPPED_OFFSETS};
 
@@ -24,7 +23,7 @@ use crate::{
 const PAGE: usize = 1000;
 
 /// The new lists, by the log and the first offset of each unreadable segment or gap.
-pub(super) type RebuiltLists = SortedMap<(LogId, Offset), Rebuilt>;
+pub(super) type RebuiltLists = BTreeMap<(LogId, Offset), Rebuilt>;
 
 /// The new list of a segment or a gap.
 #[derive(Default)]
@@ -50,9 +49,9 @@ pub(super) fn blind_offsets(log: &DamagedLog, fault: &Fault) -> Option<Range<Off
 /// The new lists of a log. This may download all its earlier records.
 pub(super) async fn rebuild(checker: &Checker<'_>, log: &DamagedLog) -> Result<RebuiltLists, RepairError> {
     let mut blind = Vec::from_iter(log.faults.iter().filter_map(|(fault, _)| blind_offsets(log, fault)));
-    blind.lean_sort_by_key(|it| it.start);
+    blind.sort_by_key(|it| it.start);
     blind.dedup();
-    let mut lists = SortedMap::new();
+    let mut lists = BTreeMap::new();
     let (Some(first), Some(last)) = (blind.first(), blind.last()) else { return Ok(lists) };
     let (mut segments, mut query) = (Vec::new(), SegmentQuery::after(log.row.id, log.row.start));
     while let rows @ [.., end] = &checker.meta.segments(&[query], PAGE).await?[..] {
@@ -99,7 +98,7 @@ struct Walk<'a> {
     from: Offset,
     /// The *parts* of each producer since its last marker. A new part begins behind lost offsets, because those may have had a
     /// marker.
-    open: SortedMap<ProducerId, Vec<OpenTransaction>>,
+    open: BTreeMap<ProducerId, Vec<OpenTransaction>>,
     /// The end of the latest lost offsets.
     lost_end: Offset,
 }
@@ -113,7 +112,7 @@ impl<'a> Walk<'a> {
         span: Range<Offset>,
     ) -> Result<Self, RepairError> {
         let (state, mut from) = (LogState::decode(&log.row.state).ok(), log.row.start);
-        let (mut aborted, mut open) = (Vec::new(), SortedMap::new());
+        let (mut aborted, mut open) = (Vec::new(), BTreeMap::new());
         if let Some(state) = state.as_ref().filter(|_| span.start >= log.row.state_end) {
             from = log.row.state_end;
             open.extend(state.open.iter().map(|it| (it.producer.id, vec![*it])));
@@ -218,13 +217,13 @@ impl<'a> Walk<'a> {
             let may_go_on = |part: &OpenTransaction| {
                 continued.contains(&part.producer.id) && self.next_first(part, lost) >= lost.end
             };
-            doubtful.lean_sort_by_key(may_go_on);
+            doubtful.sort_by_key(may_go_on);
             list.is_incomplete |=
                 !is_whole || doubtful.iter().filter(|it| !may_go_on(it)).count() != free.len();
             self.open.extend(doubtful.drain(free.len()..).map(|it| (it.producer.id, vec![it])));
         }
         // A marker must precede its producer's next aborted transaction, or it would end that one too.
-        doubtful.lean_sort_by_key(|part| self.next_first(part, lost));
+        doubtful.sort_by_key(|part| self.next_first(part, lost));
         list.aborted.extend(doubtful.iter().zip(free).map(|(part, at)| entry(part, at)));
         list.assumed.extend(doubtful);
         self.lost_end = lost.end;

@@ -1,8 +1,7 @@
 //! The losses that a repair shows before it asks.
 
-use std::{fmt, ops::Range, sync::Arc};
+use std::{collections::BTreeSet, fmt, ops::Range, sync::Arc};
 
-use ottla_lean::SortedSet;
 use ottla_records::Offset;
 use ottla_storage::gaps::SKIPPED_OFFSETS;
 
@@ -65,7 +64,7 @@ impl Loss {
         }
         losses.extend(end);
         let blind = log.faults.iter().filter_map(|(fault, _)| blind_offsets(log, fault));
-        let keys = SortedSet::from_iter(blind.map(|it| (log.row.id, it.start)));
+        let keys = BTreeSet::from_iter(blind.map(|it| (log.row.id, it.start)));
         let own = Vec::from_iter(keys.iter().filter_map(|key| lists.get(key)));
         let assumed = || own.iter().flat_map(|list| &list.assumed).map(|it| it.first);
         losses.extend(assumed().min().map(|from| Self::AssumedAborts { count: assumed().count(), from }));

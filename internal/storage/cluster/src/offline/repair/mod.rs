@@ -18,9 +18,13 @@ mod remains;
 mod replace;
 mod salvage;
 
-use std::{cell::Cell, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::{SortedMap, SortedSet, boxed};
 use ottla_records::{LeaderEpoch, LogId, crc::crc32c};
 use ottla_storage::{Clock, Node, Random, Shard};
 use thiserror::Error;
@@ -95,7 +99,7 @@ pub struct Repair<'a> {
     random: &'a dyn Random,
     reads_records: bool,
     /// The missing and damaged objects.
-    objects: SortedSet<ObjectId>,
+    objects: BTreeSet<ObjectId>,
     lists: RebuiltLists,
     losses: Vec<(LogId, Loss)>,
 }
@@ -113,7 +117,7 @@ impl<'a> Repair<'a> {
             bucket: Bucket::new(objects, 1 << 20),
             random,
             reads_records,
-            objects: SortedSet::new(),
+            objects: BTreeSet::new(),
             lists: RebuiltLists::new(),
             losses: Vec::new(),
         };
@@ -123,7 +127,6 @@ impl<'a> Repair<'a> {
         found.map(|()| repair)
     }
 
-    #[boxed(?Send)]
     async fn find_losses(&mut self, meta: &dyn Meta) -> Result<(), RepairError> {
         check_bucket(&self.bucket, self.random, meta).await?;
         let (_, found) = Checker { only: None, ..self.checker(meta) }.confirmed_findings().await?;
@@ -150,7 +153,6 @@ impl<'a> Repair<'a> {
     }
 
     /// Gives up exactly the [`losses`](Self::losses). Running brokers do not serve the shards of those logs meanwhile.
-    #[boxed(?Send)]
     pub async fn apply(&self, clock: &dyn Clock) -> Result<(), RepairError> {
         let id = IncarnationId((self.random.next_u64() >> 1).cast_signed());
         let incarnation = Incarnation::new(id, self.database.connect(id).await?);
@@ -188,7 +190,7 @@ impl<'a> Repair<'a> {
         }
         let replacer =
             Replacer { incarnation, checker, bucket: &self.bucket, lists: &self.lists, now: clock.wall() };
-        let mut unreadable = SortedSet::new();
+        let mut unreadable = BTreeSet::new();
         for log in damaged.values() {
             replacer.repair(log).await?;
             for (fault, _) in &log.faults {
@@ -234,12 +236,12 @@ impl<'a> Repair<'a> {
     async fn confirm(
         &self,
         meta: &dyn Meta,
-        damaged: &SortedMap<LogId, DamagedLog>,
+        damaged: &BTreeMap<LogId, DamagedLog>,
     ) -> Result<Vec<(LogId, Loss)>, RepairError> {
         let objects = objects_of(damaged).filter(|(_, is_inline)| !is_inline).map(|(object, _)| object);
         let objects = objects.chain(self.origins(meta, damaged).await?);
         // Nothing stands between a broker and its database.
-        for id in SortedSet::from_iter(objects.filter(|_| !self.bucket.is_database())) {
+        for id in BTreeSet::from_iter(objects.filter(|_| !self.bucket.is_database())) {
             let (prefix, previous) = (id.incarnation.prefix(), ObjectId { seq: id.seq - 1, ..id }.key());
             if self.checker(meta).get(id, 0, 1).await?.is_none()
                 && self.bucket.list(&prefix, Some(&previous), ATTEMPTS).await?.contains(&id.key())
@@ -263,7 +265,7 @@ impl<'a> Repair<'a> {
     async fn origins(
         &self,
         meta: &dyn Meta,
-        damaged: &SortedMap<LogId, DamagedLog>,
+        damaged: &BTreeMap<LogId, DamagedLog>,
     ) -> Result<Vec<ObjectId>, RepairError> {
         let (texts, mut origins) =
             (meta.findings(damaged.keys().copied().map(Shard::of_log).collect()).await?, Vec::new());
@@ -316,7 +318,7 @@ async fn borrow(meta: &dyn Meta, mut shards: ShardSet) -> Result<(), RepairError
 }
 
 /// The objects with damage, and whether each is in its row.
-fn objects_of(damaged: &SortedMap<LogId, DamagedLog>) -> impl Iterator<Item = (ObjectId, bool)> {
+fn objects_of(damaged: &BTreeMap<LogId, DamagedLog>) -> impl Iterator<Item = (ObjectId, bool)> {
     damaged.values().flat_map(|log| &log.faults).filter_map(|(fault, _)| match fault {
         Fault::Run(placed, _) => Some((placed.object, placed.is_inline)),
         Fault::Segment(row) | Fault::SegmentRuns(row, _) => Some((row.object, false)),

@@ -1,8 +1,7 @@
 //! Reads what is left of a damaged log, in the order of its offsets.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
-use ottla_lean::{LeanSort, SortedSet};
 use ottla_records::{Offset, ProducerId};
 use ottla_storage::{Admission, OpenTransaction, Shard};
 
@@ -45,7 +44,7 @@ impl<'a> Remains<'a> {
         places.extend(runs.map(|it| (it.run.base..it.run.next, Place::Run(it))));
         let gaps = blind.iter().filter(|it| !segments.iter().any(|row| row.base == it.start));
         places.extend(gaps.map(|it| (it.clone(), Place::Gap)));
-        places.lean_sort_by_key(|(offsets, _)| offsets.start);
+        places.sort_by_key(|(offsets, _)| offsets.start);
         Self { checker, log, places }
     }
 
@@ -80,8 +79,8 @@ impl<'a> Remains<'a> {
     pub(super) async fn producers_with_markers(
         &self,
         offsets: Range<Offset>,
-    ) -> Result<(SortedSet<ProducerId>, bool), RepairError> {
-        let (mut producers, mut is_whole) = (SortedSet::new(), true);
+    ) -> Result<(BTreeSet<ProducerId>, bool), RepairError> {
+        let (mut producers, mut is_whole) = (BTreeSet::new(), true);
         for (own, place) in self.within(offsets.clone()) {
             for piece in self.pieces(own, place).await? {
                 match piece {

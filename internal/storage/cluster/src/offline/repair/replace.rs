@@ -3,9 +3,8 @@
 //! Known markers are written again. Without its marker, an aborted transaction would hide its producer's later ones.
 //! A log's last offset also becomes a marker, because librdkafka commits the offset behind a marker, but not behind an empty batch.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{
     BatchHeader, BatchMut, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerEpoch, ProducerId,
     ProducerInstance, TimestampMs, crc::crc32c,
@@ -38,7 +37,7 @@ struct Replacement {
     log: LogId,
     directory: Directory,
     batches: Vec<u8>,
-    markers: SortedMap<Offset, Marker>,
+    markers: BTreeMap<Offset, Marker>,
 }
 
 impl Replacer<'_> {
@@ -243,7 +242,7 @@ impl Replacement {
     /// Writes the markers of lost offsets, with empty batches between them.
     fn put_lost(&self, bytes: &mut Vec<u8>, offsets: Range<Offset>, epoch: LeaderEpoch) {
         let mut next = offsets.start;
-        for (at, marker) in self.markers.range(offsets.clone()) {
+        for (at, marker) in self.markers.range(offsets.start..offsets.end.max(offsets.start)) {
             put_empty(bytes, next..*at, epoch);
             let mut batch = marker.to_batch(TimestampMs::NONE, 0).to_vec();
             if let Ok(mut batch) = BatchMut::parse(&mut batch) {
@@ -295,7 +294,7 @@ fn with_aborts(mut state: LogState, gaps: &[(Range<Offset>, &Rebuilt)]) -> LogSt
         (open.first == before && !is_lost(before)) || last.is_some_and(|it| it >= open.first && !is_lost(it))
     });
     state.aborted.extend(added);
-    state.aborted.lean_sort_by_key(|it| it.last);
+    state.aborted.sort_by_key(|it| it.last);
     state
 }
 

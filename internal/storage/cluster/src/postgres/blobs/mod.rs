@@ -24,7 +24,6 @@ use std::{fmt, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_lean::boxed;
 use tokio_postgres::error::SqlState;
 
 pub use self::moving::Move;
@@ -74,7 +73,6 @@ impl Postgres {
     ///
     /// # Errors
     /// If the server does not answer.
-    #[boxed]
     pub async fn has_bucket(&self) -> Result<Option<bool>, Lost> {
         Ok(fact(&*self.open_session()?, "bucket_token").await?.map(|token| token != NO_BUCKET_TOKEN))
     }
@@ -83,7 +81,6 @@ impl Postgres {
     ///
     /// # Errors
     /// If several do.
-    #[boxed]
     pub async fn expect_one_primary(&self) -> Result<(), JoinError> {
         match self.servers() > 1 && primary::count(&self.0.target).await > 1 {
             true => Err(JoinError::SeveralPrimaries),

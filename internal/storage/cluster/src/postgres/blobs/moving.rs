@@ -9,7 +9,6 @@ use std::{sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use ottla_lean::boxed;
 use ottla_storage::{BucketCall, Random};
 use tokio::time::timeout;
 use tokio_postgres::Row;
@@ -51,7 +50,6 @@ impl Move {
     ///
     /// # Errors
     /// If the cluster has another bucket, the bucket has another cluster, or a call fails.
-    #[boxed]
     pub async fn begin(
         database: &Postgres,
         objects: Arc<dyn Objects>,
@@ -100,7 +98,6 @@ impl Move {
     ///
     /// # Errors
     /// If an object is damaged, or a call fails.
-    #[boxed(?Send)]
     pub async fn copy(&self, report: &mut dyn FnMut(u64)) -> Result<(), JoinError> {
         self.compare_keys().await?;
         let began: Option<SystemTime> =
@@ -130,7 +127,6 @@ impl Move {
     ///
     /// # Errors
     /// If the database does not answer.
-    #[boxed]
     pub async fn running_brokers(&self) -> Result<Vec<i32>, JoinError> {
         let brokers = self.session.roster().await?.brokers;
         Ok(brokers.iter().filter(|row| row.is_connected).map(|row| row.node.id).collect())
@@ -140,7 +136,6 @@ impl Move {
     ///
     /// # Errors
     /// If a call fails. The switch may have happened.
-    #[boxed]
     pub async fn finish(&self) -> Result<bool, JoinError> {
         self.compare_keys().await?;
         self.renew_token().await?;

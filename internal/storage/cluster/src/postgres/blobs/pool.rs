@@ -12,7 +12,6 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use ottla_lean::{Erased, boxed};
 use parking_lot::Mutex;
 use tokio::{
     sync::Semaphore,
@@ -57,9 +56,6 @@ struct Pooled {
     session: Weak<Session>,
 }
 
-/// A database call. The type of its result is erased.
-type Call = Box<dyn for<'a> FnOnce(&'a Connection) -> BoxFuture<'a, Result<Erased, Failure>> + Send>;
-
 impl Pool {
     pub(super) fn new(connections: usize) -> Self {
         Self {
@@ -83,18 +79,12 @@ impl Pool {
     ///
     /// Once a call has its turn, it goes on even if this future is dropped. A backend that waits for a standby does not notice a
     /// closed connection, so abandoned calls would use up the server's connections.
-    pub(super) async fn call<T: Send + Sync + 'static>(
+    pub(super) async fn call<T: Send + 'static>(
         &self,
         session: &Arc<Session>,
         bytes: u64,
         call: impl for<'a> FnOnce(&'a Connection) -> BoxFuture<'a, Result<T, Failure>> + Send + 'static,
     ) -> Result<T, Failure> {
-        let call: Call = Box::new(|connection| Box::pin(async { call(connection).await.map(Erased::new) }));
-        self.call_erased(session, bytes, call).await.map(Erased::take)
-    }
-
-    #[boxed]
-    async fn call_erased(&self, session: &Arc<Session>, bytes: u64, call: Call) -> Result<Erased, Failure> {
         let turn = self.turns.clone().acquire_owned().await;
         let (idle, session) = (self.idle.clone(), session.clone());
         let mut ending = session.ending.subscribe();

@@ -1,7 +1,5 @@
 //! Removes deleted objects from a table in place. That is slow and logs whole pages, but needs no space for a copy.
 
-use ottla_lean::LeanSort;
-
 use super::{
     Failure,
     layout::{self, Table},
@@ -30,7 +28,7 @@ pub(super) async fn make_room(connection: &Connection, me: IncarnationId, pages:
     }
     let (mut tables, mut left) = (usage::measure(connection).await?, URGENT_PAGES_MAX);
     tables.retain(|it| it.objects > 0 && it.wasted_pages() > TRUNCATED_PAGES_MIN.min(it.pages / 16));
-    tables.lean_sort_by_key(|it| it.wasted_pages());
+    tables.sort_by_key(|it| it.wasted_pages());
     while let Some(it) = tables.pop().filter(|_| left >= TRUNCATED_PAGES_MIN) {
         erase(connection, me, it.table).await?;
         shrink(connection, me, it.table, it.wasted_pages().min(left)).await?;

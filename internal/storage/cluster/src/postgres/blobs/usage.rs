@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use ottla_lean::LeanSort;
-
 use super::{
     Failure,
     layout::{SHARE, Table},
@@ -89,7 +87,7 @@ pub(super) fn worth_copying(tables: &[Usage]) -> Vec<&Usage> {
         return Vec::new();
     }
     let mut found = Vec::from_iter(tables.iter().filter(|it| it.objects > 0 && !it.must_shrink_in_place()));
-    found.lean_sort_by_key(|it| it.live_pages * 1000 / it.pages.max(1));
+    found.sort_by_key(|it| it.live_pages * 1000 / it.pages.max(1));
     let mut excess = found.iter().map(|it| it.wasted_pages() - it.live_pages / 4).sum::<i64>() - FEW_PAGES;
     let small = full_pages(tables) / 4;
     found.retain(|it| {

@@ -2,10 +2,13 @@
 //!
 //! The leader watches followed logs as a network thread does. So an answer costs only as much as has changed.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LeaderEpoch, LogId};
 use ottla_storage::{AbortedSearch, Log, LogBounds, PeerCall, PeerService, ReadError, TimeQuery};
 use tokio::{
@@ -33,9 +36,9 @@ const QUESTIONS_MAX: usize = 1024;
 struct Session {
     id: u64,
     /// The state of each log in the last answer.
-    told: SortedMap<LogId, Told>,
+    told: BTreeMap<LogId, Told>,
     /// The logs that may have changed since then.
-    changed: SortedSet<LogId>,
+    changed: BTreeSet<LogId>,
     /// The last of them in an answer. The next answer goes on behind it, so that all get their turn.
     turn: LogId,
     waiting: Option<oneshot::Sender<Bytes>>,
@@ -52,7 +55,7 @@ struct Told {
 
 struct Sessions<'a> {
     reader: &'a Arc<Reader>,
-    by_follower: SortedMap<i32, Session>,
+    by_follower: BTreeMap<i32, Session>,
     /// The number of this task among the watchers of a log.
     watcher: usize,
     questions: Arc<Semaphore>,
@@ -63,7 +66,7 @@ pub(super) async fn answer_followers(reader: &Arc<Reader>) {
     let Some(first) = calls.recv().await else { return };
     let (appender, mut deliveries) = reader.state.add_appender();
     let questions = Arc::new(Semaphore::new(QUESTIONS_MAX));
-    let mut sessions = Sessions { reader, by_follower: SortedMap::new(), watcher: appender, questions };
+    let mut sessions = Sessions { reader, by_follower: BTreeMap::new(), watcher: appender, questions };
     sessions.take(first);
     let mut check_at = Instant::now();
     loop {

@@ -2,10 +2,13 @@
 //!
 //! The leader remembers the logs in a *session*, and reports only changes. So a lost answer ends the link with its logs.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_lean::SortedSet;
 use ottla_records::LogId;
 use ottla_storage::{BoxFuture, Leader, PeerError, PeerService, Shard};
 use tokio::{
@@ -31,7 +34,7 @@ struct Link<'a> {
     leader: i32,
     session: u64,
     /// The logs that the leader's session may have.
-    logs: SortedSet<LogId>,
+    logs: BTreeSet<LogId>,
     /// At most two: a long poll, and a poll with waiters that ends it.
     polls: VecDeque<(BoxFuture<Result<Bytes, PeerError>>, Waiters)>,
     polled_at: Option<Instant>,

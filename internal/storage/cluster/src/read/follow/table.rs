@@ -1,8 +1,7 @@
 //! The state of a broker as a follower.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::Following;
 use parking_lot::Mutex;
@@ -27,16 +26,16 @@ pub(crate) struct Follower {
 
 #[derive(Default)]
 pub(crate) struct Table {
-    pub(crate) logs: SortedMap<LogId, Followed>,
+    pub(crate) logs: BTreeMap<LogId, Followed>,
     /// One entry for each leader whose link runs or is about to.
-    pub(crate) queues: SortedMap<i32, Queue>,
+    pub(crate) queues: BTreeMap<i32, Queue>,
     pub(crate) new_links: Vec<(i32, Arc<Notify>)>,
     /// When this broker last failed to read a log of each leader.
-    pub(crate) failed_at: SortedMap<i32, Instant>,
+    pub(crate) failed_at: BTreeMap<i32, Instant>,
     /// Whether each other broker takes this one's readers, and until when that counts.
-    pub(crate) consents: SortedMap<i32, (bool, Instant)>,
+    pub(crate) consents: BTreeMap<i32, (bool, Instant)>,
     /// The shards that need a new epoch when each follower leaves.
-    pub(crate) recalls: SortedMap<IncarnationId, ShardSet>,
+    pub(crate) recalls: BTreeMap<IncarnationId, ShardSet>,
 }
 
 /// The callers of `Reader::follow_log` whose poll has not been sent.
@@ -46,7 +45,7 @@ pub(crate) struct Queue {
     pub(crate) wake: Arc<Notify>,
 }
 
-pub(crate) type Waiters = SortedMap<LogId, Vec<oneshot::Sender<Following>>>;
+pub(crate) type Waiters = BTreeMap<LogId, Vec<oneshot::Sender<Following>>>;
 
 impl Default for Follower {
     fn default() -> Self {

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use ottla_lean::LeanSort;
 use ottla_records::{Offset, TimestampMs, TimestampType};
 use ottla_storage::{ProducerEntry, TimeJudge, limit_of_age};
 
@@ -46,7 +45,7 @@ impl Logs {
             return;
         }
         remove_replaced(&mut runs);
-        notes.lean_sort_by_key(|(note, _)| note.header.base_offset);
+        notes.sort_by_key(|(note, _)| note.header.base_offset);
         // A repair copies the notes of the runs that it replaces.
         notes.dedup_by_key(|(note, _)| note.header.base_offset);
 

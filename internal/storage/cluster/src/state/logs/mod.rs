@@ -5,10 +5,14 @@ mod content;
 mod install;
 mod objects;
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_budget::ClusterPlan;
-use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, Sequence, TimestampMs};
 use ottla_storage::{
     AppendError, Copies, PRODUCER_ENTRY_BYTES, Producers, Sender, Stamp, TimeJudge,
@@ -43,11 +47,11 @@ pub(crate) struct Withheld {
 
 pub(crate) struct Logs {
     /// Empty logs may be missing.
-    contents: SortedMap<LogId, Content>,
-    withheld: SortedMap<LogId, Withheld>,
+    contents: BTreeMap<LogId, Content>,
+    withheld: BTreeMap<LogId, Withheld>,
     objects: StoredObjects,
     /// The object and the position of each run that a merge could not read. Plans leave these runs out.
-    damaged_runs: SortedSet<(ObjectId, u32)>,
+    damaged_runs: BTreeSet<(ObjectId, u32)>,
     /// How many changes of logs have begun.
     changes: u64,
     /// The producers, including their pending batches.
@@ -79,11 +83,11 @@ impl Logs {
         self.contents.get(&log)
     }
 
-    pub(crate) fn all(&self) -> &SortedMap<LogId, Content> {
+    pub(crate) fn all(&self) -> &BTreeMap<LogId, Content> {
         &self.contents
     }
 
-    pub(crate) fn withheld(&self) -> &SortedMap<LogId, Withheld> {
+    pub(crate) fn withheld(&self) -> &BTreeMap<LogId, Withheld> {
         &self.withheld
     }
 

@@ -1,6 +1,7 @@
 //! The objects with runs of this broker's logs, and how much of each they need.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::TimestampMs;
 
 use crate::{
@@ -24,7 +25,7 @@ pub(crate) struct Stored {
 
 #[derive(Default)]
 pub(crate) struct StoredObjects {
-    by_id: SortedMap<ObjectId, Stored>,
+    by_id: BTreeMap<ObjectId, Stored>,
     runs: usize,
 }
 

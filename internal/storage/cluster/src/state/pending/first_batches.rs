@@ -3,7 +3,8 @@
 //! Either the log has forgotten the producer, or the earlier batches are still with another relay. Only the producer knows which.
 //! It repeats batches in order, so the owner refuses the batch once, and accepts its repetition.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_records::{BatchHeader, LogId, ProducerEpoch, ProducerId, Sequence};
 
 /// How many batches are remembered. A forgotten one is refused once more.
@@ -11,7 +12,7 @@ const COUNT_MAX: usize = 20_000;
 
 /// The batches that were refused once.
 #[derive(Debug, Default)]
-pub(crate) struct FirstBatches(SortedSet<(LogId, ProducerId, ProducerEpoch, Sequence)>);
+pub(crate) struct FirstBatches(BTreeSet<(LogId, ProducerId, ProducerEpoch, Sequence)>);
 
 impl FirstBatches {
     /// Whether a log may take this batch of a producer that it does not know.

@@ -11,11 +11,15 @@ mod first_batches;
 mod relayed;
 mod windows;
 
-use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ottla_budget::ClusterPlan;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LogId};
 use ottla_storage::{AppendError, Refusals};
 use tokio::time::Instant;
@@ -95,13 +99,13 @@ pub(crate) struct PendingBatches {
     /// See [`State::received`](super::State::received).
     received: Gauge,
     /// The logs with batches that have their offsets.
-    unacknowledged: SortedMap<LogId, Unacknowledged>,
+    unacknowledged: BTreeMap<LogId, Unacknowledged>,
     /// The appends that wait until the transaction of the first one is verified.
-    parked: SortedMap<LogId, VecDeque<(Append, Counted)>>,
+    parked: BTreeMap<LogId, VecDeque<(Append, Counted)>>,
     /// Whether a handover waits for the large draft.
     is_hurried: bool,
     small: Draft,
-    held: SortedMap<LogId, Draft>,
+    held: BTreeMap<LogId, Draft>,
     held_bytes: usize,
     /// Only the last draft is still filling.
     large: VecDeque<Draft>,
@@ -126,11 +130,11 @@ impl PendingBatches {
             signals: signals.clone(),
             own: Gauge::new(signals),
             received: received.clone(),
-            unacknowledged: SortedMap::new(),
-            parked: SortedMap::new(),
+            unacknowledged: BTreeMap::new(),
+            parked: BTreeMap::new(),
             is_hurried: false,
             small: Draft::default(),
-            held: SortedMap::new(),
+            held: BTreeMap::new(),
             held_bytes: 0,
             large: VecDeque::new(),
             uploaded: Vec::new(),

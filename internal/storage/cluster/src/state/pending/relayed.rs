@@ -3,10 +3,13 @@
 //! Invariant: the unsent batches of a log are, in order, in `ready` and in the stages. A small batch whose log has a batch in a
 //! stage joins that stage, but is not uploaded. In an ordered topic, this holds for its view.
 
-use std::{collections::VecDeque, mem, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    ops::RangeInclusive,
+};
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, ProducerId, crc::crc32c};
 use ottla_storage::{
     AppendError, Appended, Produced, REMEMBERED_BATCHES, Sender, Ticket, TicketSender, follows,
@@ -74,7 +77,7 @@ pub(crate) struct Stage {
     number: u64,
     batches: Vec<Unsent>,
     /// The bytes to upload, by their owners.
-    pieces: SortedMap<i32, Vec<Bytes>>,
+    pieces: BTreeMap<i32, Vec<Bytes>>,
     bytes: usize,
     /// When the first batch came, and when the last. `None` once the upload has begun.
     pub(crate) times: Option<(Instant, Instant)>,
@@ -98,8 +101,8 @@ struct StagedBatches {
 
 #[derive(Default)]
 pub(super) struct RelayQueue {
-    pub(super) unanswered: SortedMap<BatchKey, Unanswered>,
-    staged: SortedMap<LogId, StagedBatches>,
+    pub(super) unanswered: BTreeMap<BatchKey, Unanswered>,
+    staged: BTreeMap<LogId, StagedBatches>,
     /// The small batches that wait for no upload.
     ready: Vec<Unsent>,
     pub(super) stages: VecDeque<Stage>,

@@ -6,9 +6,11 @@
 //! While such a producer waits for an upload, its next batches grow, and need an upload too. That would never end by itself. So
 //! it may *catch up*: a limited amount of its larger batches goes into the database.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LogId, Offset, ProducerId};
 use ottla_storage::REMEMBERED_BATCHES;
 use tokio::time::Instant;
@@ -70,7 +72,7 @@ struct Window {
 
 /// The windows of producers.
 #[derive(Debug, Default)]
-pub(super) struct Windows(SortedMap<ProducerId, Window>);
+pub(super) struct Windows(BTreeMap<ProducerId, Window>);
 
 impl Windows {
     /// Notes a batch. If that fills its producer's window, returns the batch whose answer the producer needs.

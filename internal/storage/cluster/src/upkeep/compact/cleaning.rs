@@ -1,8 +1,7 @@
 //! The cleaner's pace, memory and metrics. They outlast an incarnation of the broker.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use ottla_lean::SortedSet;
 use ottla_records::LogId;
 use ottla_storage::{CleanerPace, StorageMetrics};
 use parking_lot::Mutex;
@@ -15,7 +14,7 @@ pub(crate) struct Cleaning {
     /// The cleaner waits until this is set.
     pace: watch::Sender<Option<CleanerPace>>,
     /// The logs whose segments the cleaner may have listed. Another task that replaces segments holds the lock, and leaves these alone.
-    pub(crate) logs: tokio::sync::Mutex<SortedSet<LogId>>,
+    pub(crate) logs: tokio::sync::Mutex<BTreeSet<LogId>>,
     /// The memory for merging that the current round and a join of small segments have, or wait for.
     pub(crate) reserved: Gauge,
     pub(crate) metrics: Mutex<StorageMetrics>,

@@ -19,10 +19,9 @@ mod plan;
 mod round;
 mod source;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use ottla_budget::UnreadableBatch;
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     CleanerPace, Log, Read, ReadError, TombstoneSearch,
@@ -49,7 +48,7 @@ const PAGE: usize = 1000;
 
 /// Cleans the compacted logs that this broker serves. Each pass gives every log one round.
 pub(super) async fn keep_compacting(upkeep: &Upkeep, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let (mut watched, mut passed_at) = (SortedMap::<LogId, Watched>::new(), Instant::now());
+    let (mut watched, mut passed_at) = (BTreeMap::<LogId, Watched>::new(), Instant::now());
     loop {
         let is_busy = watched.values().any(|it| it.next != Next::Pass);
         let pause = |pace: CleanerPace| {
@@ -269,7 +268,7 @@ impl Watched {
 }
 
 /// The compacted logs that this broker serves, each with its state from `known`.
-fn compacted_logs(upkeep: &Upkeep, mut known: SortedMap<LogId, Watched>) -> SortedMap<LogId, Watched> {
+fn compacted_logs(upkeep: &Upkeep, mut known: BTreeMap<LogId, Watched>) -> BTreeMap<LogId, Watched> {
     let state = upkeep.state.read();
     let watch = |id: &LogId| {
         let (epoch, opened) = (state.epoch(*id)?, state.open.get(*id)?);

@@ -7,13 +7,12 @@
 use std::{mem, ops::Range, panic::resume_unwind};
 
 use ottla_budget::Reservation;
-use ottla_lean::task::spawn_blocking;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     DeletedBy, Log, LogSettings,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter},
 };
-use tokio::time::Instant;
+use tokio::{task::spawn_blocking, time::Instant};
 
 use super::{
     Served, Stop,

@@ -1,6 +1,7 @@
 //! Remembers the outcome of each log's last visit. So a log needs about one visit a day, and an idle log needs only one.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     Clock,
@@ -15,7 +16,7 @@ use crate::{read::ClusterLog, state::Owners, upkeep::Upkeep};
 
 /// The heads of the logs that have had a visit. Its lock comes after that of the state.
 #[derive(Default)]
-pub(crate) struct Heads(Mutex<SortedMap<LogId, Head>>);
+pub(crate) struct Heads(Mutex<BTreeMap<LogId, Head>>);
 
 /// The facts about a log's head in one leader epoch.
 #[derive(Clone)]

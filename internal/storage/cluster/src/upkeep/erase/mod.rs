@@ -12,7 +12,6 @@ mod segment;
 
 use std::convert::Infallible;
 
-use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
     Clock, DeletedBy, Log,
@@ -64,7 +63,6 @@ pub(super) async fn erase_head(upkeep: &Upkeep, incarnation: &Incarnation, id: L
     Ok(outcome.unwrap_or(false))
 }
 
-#[boxed]
 async fn visit(
     upkeep: &Upkeep,
     incarnation: &Incarnation,

@@ -7,12 +7,12 @@ use std::panic::resume_unwind;
 
 use bytes::Bytes;
 use ottla_budget::UnreadableBatch;
-use ottla_lean::task::spawn_blocking;
 use ottla_records::{BatchHeader, Batches, LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     compaction::RecordFilter,
     erasure::{is_expired, without_deleted},
 };
+use tokio::task::spawn_blocking;
 
 use crate::{
     bucket::FetchError,

@@ -3,12 +3,11 @@
 //! Calls proceed side by side, with two exceptions. A call appends after the earlier calls of its relay that share a log with
 //! it. And downloads get their memory in the order of their calls, so no call waits for memory that a later one holds.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use ottla_budget::{Budget, Reservation, as_own_holder};
-use ottla_lean::SortedSet;
 use ottla_records::{LogId, crc::crc32c};
 use ottla_storage::{AppendError, Clock, PeerCall, PeerService, Stamp, Ticket};
 use tokio::{
@@ -40,7 +39,7 @@ type Passed = watch::Receiver<()>;
 struct WaitingCall {
     relay: i32,
     /// The logs of its batches, or the views of their topics.
-    queues: SortedSet<LogId>,
+    queues: BTreeSet<LogId>,
     bytes: usize,
     appended: Passed,
 }
@@ -118,7 +117,7 @@ impl<'a> Receiver<'a> {
         if self.waiting.len() >= WAITING_CALLS_MAX || waiting_bytes > writer.limits.relayed_calls {
             return Box::pin(async { Err(AppendError::Unavailable) });
         }
-        let queues = SortedSet::from_iter(shipment.batches.iter().map(|it| it.order_view.unwrap_or(it.log)));
+        let queues = BTreeSet::from_iter(shipment.batches.iter().map(|it| it.order_view.unwrap_or(it.log)));
         // Each call waits for its own predecessors, so the last call of each log is enough.
         let mut unseen = queues.clone();
         let earlier = self.waiting.iter().rev().filter(|call| {

@@ -9,7 +9,6 @@ use futures_util::{
     future::OptionFuture,
     stream::{FuturesOrdered, FuturesUnordered},
 };
-use ottla_lean::LeanSort;
 use ottla_storage::AppendError;
 use parking_lot::Mutex;
 use tokio::{
@@ -148,7 +147,7 @@ fn take_stage(writer: &Writer, object: Option<ObjectId>) -> Vec<Outgoing> {
 
 /// Divides batches by their owners, in the order of their staged bytes.
 fn into_calls(mut batches: Vec<Unsent>, object: Option<ObjectId>) -> Vec<Outgoing> {
-    batches.lean_sort_by_key(|unsent| unsent.owner);
+    batches.sort_by_key(|unsent| unsent.owner);
     let (mut calls, mut at) = (Vec::<Outgoing>::new(), 0);
     for Unsent { key, owner, batch } in batches {
         let filling = calls.pop_if(|call| call.owner == owner && call.keys.len() < CALL_BATCHES_MAX);

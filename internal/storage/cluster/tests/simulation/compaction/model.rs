@@ -1,7 +1,8 @@
 //! A compacted log against a map, while its owner is killed or replaced at random moments.
 
+use std::collections::BTreeMap;
+
 use ottla_conformance::topic;
-use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, Compression, Offset, Outcome, ProducerInstance};
 use ottla_storage::{Compaction, Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
@@ -30,7 +31,7 @@ struct Run {
     topic: TopicRow,
     broker: Broker,
     producers: [Producer; 3],
-    committed: SortedMap<i64, Entry>,
+    committed: BTreeMap<i64, Entry>,
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,7 +44,7 @@ async fn the_last_value_of_every_key_survives() {
         let broker = Broker::start(&cluster, &topic, tiny(1)).await;
         cluster.set_faults(Faults { latency: millis(20), ..Faults::default() });
         compact(&broker, EAGER);
-        let (random, producers, committed) = (SeededRandom::new(seed), Default::default(), SortedMap::new());
+        let (random, producers, committed) = (SeededRandom::new(seed), Default::default(), BTreeMap::new());
         let mut run = Run { random, cluster, topic, broker, producers, committed };
         for step in 0..STEPS {
             run.step(step).await;
@@ -154,7 +155,7 @@ impl Run {
     }
 }
 
-fn table(entries: impl Iterator<Item = Entry>) -> SortedMap<u32, u32> {
-    let last = SortedMap::from_iter(entries);
+fn table(entries: impl Iterator<Item = Entry>) -> BTreeMap<u32, u32> {
+    let last = BTreeMap::from_iter(entries);
     last.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }

@@ -1,9 +1,8 @@
 //! The clients of a run. Their requests are tasks of a broker, so they freeze and die with it, and go on when the client
 //! has given up.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset, Outcome, ProducerId, ProducerInstance, RecordBatch};
 use ottla_storage::{AbortedSearch, AppendError, Produced, ReadError, ReadRequest, Storage};
 use tokio::{
@@ -45,15 +44,15 @@ impl Run {
 struct Producer {
     run: Arc<Run>,
     instance: ProducerInstance,
-    sequences: SortedMap<LogId, i32>,
+    sequences: BTreeMap<LogId, i32>,
     /// The latest leader epoch of each log. As in Kafka, a producer never returns to an earlier leader.
-    epochs: SortedMap<LogId, LeaderEpoch>,
+    epochs: BTreeMap<LogId, LeaderEpoch>,
 }
 
 impl Producer {
     fn new(run: &Arc<Run>, id: i64) -> Self {
         let instance = ProducerInstance::new(id, 0);
-        Self { run: run.clone(), instance, sequences: SortedMap::new(), epochs: SortedMap::new() }
+        Self { run: run.clone(), instance, sequences: BTreeMap::new(), epochs: BTreeMap::new() }
     }
 
     /// Writes up to three batches, which are in flight together. Returns whether all were acknowledged.
@@ -212,7 +211,7 @@ async fn has_pending_markers(run: &Arc<Run>, id: i64) -> bool {
 
 /// Reads all logs, sometimes from an earlier position. It also asks followers, and brokers that lead no longer.
 pub(super) async fn consume(run: Arc<Run>, is_committed: bool) {
-    let mut positions: SortedMap<LogId, Vec<Offset>> = SortedMap::new();
+    let mut positions: BTreeMap<LogId, Vec<Offset>> = BTreeMap::new();
     while run.goes_on() {
         run.pause(80).await;
         let log = run.pick(&run.topic.logs);

@@ -1,6 +1,7 @@
 //! The observations of a run's clients, and the rules that they must follow.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_records::{LogId, Offset, Outcome, ProducerId, RecordBatch};
 use ottla_storage::LogBounds;
 
@@ -65,8 +66,8 @@ enum Entry {
 struct LogHistory {
     acknowledged: Vec<(Offset, usize)>,
     /// The entries that reads have returned, and those from before the last read.
-    read: SortedMap<Offset, Entry>,
-    read_earlier: SortedMap<Offset, Entry>,
+    read: BTreeMap<Offset, Entry>,
+    read_earlier: BTreeMap<Offset, Entry>,
     /// The greatest offsets before which records may be deleted, and must be.
     may_start: i64,
     must_start: i64,
@@ -76,14 +77,14 @@ struct LogHistory {
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct History {
     /// The first anomaly of each kind.
-    pub(super) anomalies: SortedMap<Anomaly, String>,
+    pub(super) anomalies: BTreeMap<Anomaly, String>,
     pub(super) operations: u64,
     pub(super) faults: u64,
     /// Each batch, by its number.
     sent: Vec<Sent>,
-    offsets: SortedMap<usize, Offset>,
+    offsets: BTreeMap<usize, Offset>,
     decisions: Vec<Option<Outcome>>,
-    logs: SortedMap<LogId, LogHistory>,
+    logs: BTreeMap<LogId, LogHistory>,
 }
 
 impl History {
@@ -92,7 +93,7 @@ impl History {
     }
 
     pub(super) fn acknowledged(&self) -> usize {
-        SortedSet::from_iter(self.logs.values().flat_map(|log| &log.acknowledged).map(|(_, number)| number))
+        BTreeSet::from_iter(self.logs.values().flat_map(|log| &log.acknowledged).map(|(_, number)| number))
             .len()
     }
 
@@ -205,7 +206,7 @@ impl History {
                 self.report(Anomaly::Unwritten, format!("log {id} at {offset}: {entry:?}"));
             }
         }
-        let mut last_offsets = SortedMap::new();
+        let mut last_offsets = BTreeMap::new();
         let mut placed = self.offsets.iter().filter(|(number, _)| self.sent[**number].log == id);
         if let Some((number, _)) = placed.find(|(number, offset)| {
             last_offsets.insert(self.sent[**number].producer, **offset).is_some_and(|last| last >= **offset)

@@ -2,7 +2,6 @@
 
 use std::{cell::Cell, collections::VecDeque, time::Duration};
 
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, ProducerInstance};
 use ottla_storage::{Produced, Random, SeededRandom, Ticket};
 use ottla_storage_sim::SimHost;
@@ -61,7 +60,7 @@ impl Producer<'_> {
                 self.send(request).await;
             }
         }
-        latencies.lean_sort();
+        latencies.sort();
         latencies.get(latencies.len() / 2).copied().unwrap_or(Duration::MAX)
     }
 

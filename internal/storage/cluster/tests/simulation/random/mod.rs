@@ -17,6 +17,7 @@ mod latency;
 mod neighbours;
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -25,7 +26,6 @@ use std::{
 };
 
 use ottla_conformance::topic;
-use ottla_lean::SortedSet;
 use ottla_storage::{Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
@@ -256,7 +256,7 @@ fn the_checker_catches_a_broken_database() {
         (Flaw::NoChecksum, 1, &[Damage]),
     ];
     for (flaw, first, anomalies) in expected.into_iter().step_by(sample_or_full(3, 1)) {
-        let mut found = SortedSet::new();
+        let mut found = BTreeSet::new();
         let is_caught = (first..first + 300).any(|seed| {
             found.extend(run(seed, Some(flaw)).anomalies.into_keys());
             println!("{flaw:?} up to seed {seed}: {found:?}");

@@ -1,8 +1,7 @@
 //! Heals missing and cut files before recovery reads them.
 
-use std::{io, path::Path};
+use std::{collections::BTreeSet, io, path::Path};
 
-use ottla_lean::SortedSet;
 use ottla_records::{LogId, Offset};
 use ottla_storage_files::{
     disk::RemoteError,
@@ -23,7 +22,7 @@ impl RemoteFiles {
     /// Lets `wal/` have exactly the sealed files of the checkpoint, before recovery reads it.
     pub(crate) fn prepare_wal(&self, files: &SegmentFiles, sealed: &[SealedFile]) -> Result<(), Failure> {
         let dir = files.sealed.dir();
-        let numbers = SortedSet::from_iter(sealed.iter().map(|file| file.number));
+        let numbers = BTreeSet::from_iter(sealed.iter().map(|file| file.number));
         for name in files.disk().list(dir).map_err(|error| (dir.to_path_buf(), error))? {
             if let Some(number) = number_of(&name).filter(|number| !numbers.contains(number)) {
                 self.disk.remove(FileName::Sealed(number));

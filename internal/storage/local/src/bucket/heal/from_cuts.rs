@@ -4,12 +4,11 @@
 //! no place, the healing fails. The base must then fail too, because it would supersede the only intact copy, or give that batch up.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     io::{self, ErrorKind, IoSlice},
     sync::Arc,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Access, BLOCK, DiskFile, FileKind, Log};
 use ottla_storage_files::{
@@ -209,7 +208,7 @@ impl<'a> Healer<'a> {
 
     /// Batches that were sorted since the last base are in its sealed files, and not in its cuts.
     fn offer_sealed_copies(&mut self) -> io::Result<()> {
-        let (mut directories, mut files) = (SortedMap::new(), HashMap::new());
+        let (mut directories, mut files) = (BTreeMap::new(), HashMap::new());
         for row in self.remote.catalog.files_of(None)? {
             let (sequence, len) = (row.identity.generation, row.len);
             match (row.name, self.remote.open_copy(row)) {

@@ -11,13 +11,12 @@
 mod threads;
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     io, mem,
     sync::Arc,
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::{BLOCK, Clock, Log};
 use ottla_storage_files::disk::is_full;
@@ -178,7 +177,7 @@ impl Bypass {
             return;
         }
         // Small batches do not count, because their headers fill the WAL anyway.
-        let mut sizes: SortedMap<LogId, (&Arc<LocalLog>, usize)> = SortedMap::new();
+        let mut sizes: BTreeMap<LogId, (&Arc<LocalLog>, usize)> = BTreeMap::new();
         let counts =
             |it: &&Append| it.header.length >= BLOCK.min(least) && !it.is_paired() && !it.log.is_bypassing();
         for append in appends().filter(counts) {
@@ -235,7 +234,7 @@ impl Bypass {
                 None => backlog.push_back(chunk),
             };
         }
-        let mut groups: SortedMap<_, Vec<Append>> = SortedMap::new();
+        let mut groups: BTreeMap<_, Vec<Append>> = BTreeMap::new();
         chunk.appends.into_iter().for_each(|append| groups.entry(holder(&append)).or_default().push(append));
         for appends in groups.into_values() {
             let part = self.copy(&chunk.piece, appends);

@@ -6,7 +6,6 @@
 use std::{io, iter, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_lean::resize_zeroed;
 use ottla_records::BatchHeader;
 use ottla_storage::{Access, BLOCK, DiskFile, FileKind};
 use ottla_storage_files::{
@@ -183,7 +182,7 @@ impl RunCopy {
         for stretch in stretches(group, BLOCK as u32) {
             let (Range { start, end }, has_window) = (range_of(stretch), stretch.len() > 1);
             if has_window {
-                resize_zeroed(&mut window, (end - start) as usize);
+                window.resize((end - start) as usize, 0);
                 file.read_at(&mut window, start)?;
             }
             for entry in stretch {

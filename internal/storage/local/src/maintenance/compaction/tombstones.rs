@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_lean::task::block_thread_on;
+use ottla_budget::block_thread_on;
 use ottla_records::Offset;
 use ottla_storage::{Log, Read, TombstoneSearch, compaction::CompactionNeed};
 

@@ -5,7 +5,6 @@
 
 use std::{cmp::Reverse, io, slice, sync::Arc, time::Duration};
 
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
     Clock, Log, Tiering,
@@ -162,7 +161,7 @@ impl Retention {
             Vec::from_iter(logs.iter().filter_map(|log| {
                 log.view(|view| Some((view.active?.len, log, view.segments.last()?.clone())))
             }));
-        active.lean_sort_by_key(|(len, ..)| Reverse(*len));
+        active.sort_by_key(|(len, ..)| Reverse(*len));
         let (mut bytes, mut segment_bytes) = (active.iter().map(|(len, ..)| len).sum::<u64>(), bytes_max / 2);
         for (len, log, segment) in active {
             if bytes <= bytes_max || len < URGENT_BYTES_MIN {
@@ -196,7 +195,7 @@ impl Retention {
                 candidates.push(Candidate { log, segment, time, exceeds_local_retention });
             }
         }
-        candidates.lean_sort_by_key(|it| (it.time, it.segment.base()));
+        candidates.sort_by_key(|it| (it.time, it.segment.base()));
         candidates
     }
 

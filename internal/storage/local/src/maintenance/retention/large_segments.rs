@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::Offset;
 use ottla_storage::Log;
 use ottla_storage_files::disk::is_full;
@@ -42,7 +41,7 @@ impl Retention {
         // They are all closed first, so that they share a checkpoint.
         segments.retain(|large| self.close(&large.log, &large.segment).is_some());
         // Holes free their space at once.
-        segments.lean_sort_by_key(|large| !large.needs_hole);
+        segments.sort_by_key(|large| !large.needs_hole);
         let mut pauses = 0..CHECKPOINT_PAUSES;
         for large in segments {
             let done =

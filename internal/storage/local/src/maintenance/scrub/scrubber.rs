@@ -4,13 +4,13 @@
 //! because an error of the disk can pass. No error here stops the store.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io, mem,
     path::PathBuf,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{
     Clock, DiskFile, Log,
@@ -72,9 +72,9 @@ pub(crate) struct Rounds {
     /// The content of the file.
     saved: Progress,
     /// The segments that were examined since the last recheck. A consumer that is stuck suspects the same one again and again.
-    examined: SortedSet<(LogId, Offset)>,
+    examined: BTreeSet<(LogId, Offset)>,
     /// The segments that could not be read since the last recheck. The next one tries them again.
-    unreadable: SortedSet<(LogId, Offset)>,
+    unreadable: BTreeSet<(LogId, Offset)>,
     is_small_file_unreadable: bool,
     /// In bytes per second.
     rate: f64,
@@ -85,7 +85,7 @@ pub(crate) struct Rounds {
 impl Scrubber {
     /// Lists the damage that the previous run knew, and the segments that the start has found missing.
     pub(crate) fn resume(self) -> Rounds {
-        *self.state.damage.sealed_to_heal.lock() = self.remote.as_ref().map(|_| SortedMap::new());
+        *self.state.damage.sealed_to_heal.lock() = self.remote.as_ref().map(|_| BTreeMap::new());
         let logs = self.logs.all();
         let saved = Progress::read(self.files.disk().as_ref(), &self.root).unwrap_or_else(|| {
             // A new data directory needs its first round only after a whole interval.
@@ -100,8 +100,8 @@ impl Scrubber {
             scrubber: self,
             progress: saved.clone(),
             saved,
-            examined: SortedSet::new(),
-            unreadable: SortedSet::new(),
+            examined: BTreeSet::new(),
+            unreadable: BTreeSet::new(),
             is_small_file_unreadable: false,
             rate: RATE_MIN,
             save_due: Duration::ZERO,
@@ -115,7 +115,7 @@ impl Scrubber {
 
     pub(super) fn sorted_logs(&self) -> Vec<Arc<LocalLog>> {
         let mut logs = self.logs.all();
-        logs.lean_sort_by_key(|log| log.id());
+        logs.sort_by_key(|log| log.id());
         logs
     }
 
@@ -251,7 +251,7 @@ impl Rounds {
         self.rate = RATE_MIN.max(2.0 * bytes as f64 / interval.as_secs_f64());
         // Sealed files come first, so that the round also meets the records that are sorted meanwhile.
         let mut sealed = Vec::from_iter(self.scrubber.files.sealed.list().iter().map(|it| it.number));
-        sealed.lean_sort();
+        sealed.sort();
         for number in sealed.into_iter().map(|it| Offset(it.cast_signed())) {
             if first == WAL_FILES && number >= offset {
                 self.advance(WAL_FILES, number)?;
@@ -284,7 +284,7 @@ impl Rounds {
         let mut suspects = state.damage.take_suspects();
         let is_recheck = began >= self.recheck_due;
         if is_recheck {
-            self.examined = SortedSet::new();
+            self.examined = BTreeSet::new();
             let ranges = state.remaining(&self.scrubber.logs, &self.scrubber.ring);
             suspects.extend(ranges.iter().map(DamagedRange::suspect));
             suspects.extend(mem::take(&mut self.unreadable));

@@ -5,7 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use ottla_lean::LeanSort;
 use ottla_storage_files::{
     disk::UncachedFile,
     faults::Stopping,
@@ -68,7 +67,7 @@ impl Scrubber {
         let list = |directory: Directory| {
             let own = directory.entries().filter(|it| !it.as_ref().is_ok_and(|it| it.file != file.sequence));
             let mut batches = own.collect::<io::Result<Vec<_>>>()?;
-            batches.lean_sort_by_key(|batch| batch.at);
+            batches.sort_by_key(|batch| batch.at);
             io::Result::Ok(batches)
         };
         let directory = if files_from(&sealed.list(), number).first() == Some(&file) {

@@ -3,9 +3,13 @@
 //! At a moment, the writer of the database is between two commits, and the WAL thread is not publishing one. Each of them answers
 //! a request only after its change is visible. So a moment that has a change also has all changes that led to it.
 
-use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Clock, Log};
 
@@ -104,7 +108,7 @@ impl Capture {
             };
             // With `durability = "os"`, the copy could otherwise have records that a power cut takes from the disk.
             self.sync_wal()?;
-            let mut logs = SortedMap::new();
+            let mut logs = BTreeMap::new();
             logs.extend(earlier.drain(..).chain(changed).map(|it| (it.log.id(), it)));
             for (id, LogChange { log, copied, present }) in logs {
                 let sent = sent.entry(id).or_insert(match since {

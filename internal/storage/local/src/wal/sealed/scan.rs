@@ -6,7 +6,6 @@ use std::{
     iter,
 };
 
-use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::BLOCK;
 use ottla_storage_files::{
@@ -48,7 +47,7 @@ impl SealedScan<'_> {
         for file in files_from(&files, directory).iter().take_while(|file| file.directory == directory) {
             add_batches(file, &self.read(file)?, &mut batches);
             batches.retain(|batch| Some(key(batch)) > self.after);
-            batches.lean_sort_by_key(key);
+            batches.sort_by_key(key);
             batches.truncate(PASS_BATCHES);
         }
         self.after = batches.last().map(key);

@@ -1,6 +1,7 @@
 //! The known damage of an open state database.
 
-use ottla_lean::SortedSet;
+use std::collections::BTreeSet;
+
 use ottla_storage::Damage;
 use ottla_storage_files::file_names::STATE_FILE;
 
@@ -12,7 +13,7 @@ const BAD_JOURNAL: &str = "some of its commits are damaged or missing";
 
 #[derive(Debug, Default)]
 pub(super) struct PageDamage {
-    pages: SortedSet<u32>,
+    pages: BTreeSet<u32>,
     is_journal_bad: bool,
     /// A fault of the database file that belongs to no known page.
     file: Option<&'static str>,

@@ -1,8 +1,6 @@
 //! Reads SQLite's journal, the -wal file. It has a header, and then frames with one page each.
 
-use std::io;
-
-use ottla_lean::SortedMap;
+use std::{collections::BTreeMap, io};
 
 use super::trailer::{PAGE, Trailer, checksum};
 
@@ -26,7 +24,7 @@ pub(crate) type ReadAt<'a> = &'a dyn Fn(&mut [u8], u64) -> io::Result<usize>;
 #[derive(Default)]
 pub(crate) struct Journal {
     /// The last frame of each page.
-    pub(crate) frames: SortedMap<u32, Frame>,
+    pub(crate) frames: BTreeMap<u32, Frame>,
     /// The number of the first commit.
     pub(super) first_commit: Option<u64>,
     /// Whether frames of a later commit than the wanted one follow.

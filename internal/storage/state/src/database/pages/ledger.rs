@@ -1,8 +1,11 @@
 //! The ledger knows which commit last wrote each page. That takes 2 MiB of memory for each GiB of the database.
 
-use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    ops::RangeInclusive,
+    sync::Arc,
+};
 
-use ottla_lean::SortedSet;
 use parking_lot::Mutex;
 
 use super::{
@@ -121,7 +124,7 @@ impl Ledger {
         self.pending.push((at, number));
         let mut trailer = self.next_trailer()?;
         if let Some(count) = page_count {
-            let changed: SortedSet<u32> = self.pending.iter().map(|(_, number)| *number).collect();
+            let changed: BTreeSet<u32> = self.pending.iter().map(|(_, number)| *number).collect();
             trailer.sum =
                 changed.iter().filter(|number| **number <= count).fold(self.head.sum, |sum, number| {
                     sum.wrapping_add(term(*number, trailer.commit))

@@ -1,6 +1,7 @@
 //! Tests groups and committed offsets with real files.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
+
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 use ottla_storage::{
     GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, OffsetKey, OffsetRow, OffsetStore,
@@ -282,7 +283,7 @@ fn acknowledged_offsets_survive_a_kill() {
         return commit_until_killed(dir);
     }
     let fixture = Fixture::new();
-    let mut acknowledged: SortedMap<i32, i64> = SortedMap::new();
+    let mut acknowledged: BTreeMap<i32, i64> = BTreeMap::new();
     for incarnation in 0..5 {
         let name = "groups::acknowledged_offsets_survive_a_kill";
         let mut child = again(name, &fixture.dir).stdout(Stdio::piped()).spawn().unwrap();

@@ -22,7 +22,7 @@ fn summary(path: &Path) -> (usize, usize) {
 
 fn names(fixture: &Fixture) -> String {
     let names = fs::read_dir(&fixture.dir).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
-    Vec::from_iter(SortedSet::from_iter(names)).join(" ")
+    Vec::from_iter(BTreeSet::from_iter(names)).join(" ")
 }
 
 #[test]

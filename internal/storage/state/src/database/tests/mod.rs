@@ -9,7 +9,7 @@ mod registry;
 mod repeats;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeSet, HashSet},
     env,
     fs::{self, Permissions},
     future::Future,
@@ -23,7 +23,6 @@ use std::{
     },
 };
 
-use ottla_lean::{SortedSet, task::spawn};
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     CreateTopicError, ManualClock, NewTopic, TopicState, TopicStore, conditions::Conditions,
@@ -450,7 +449,7 @@ fn a_lock_of_another_program_is_waited_out() {
     let shell = Connection::open(fixture.path()).unwrap();
     shell.execute_batch("BEGIN IMMEDIATE").unwrap();
     let waiting = run(async {
-        let waiting = spawn({
+        let waiting = tokio::spawn({
             let db = db.clone();
             async move { db.create(numbered(1, 1)).await }
         });
@@ -625,12 +624,12 @@ fn a_failed_write_stops_it_for_good() {
     let output = again("a_failed_write_stops_it_for_good", &fixture.dir).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let said = String::from_utf8(output.stdout).unwrap();
-    let created: SortedSet<String> =
+    let created: BTreeSet<String> =
         said.lines().filter_map(|line| Some(line.strip_prefix("created ")?.to_owned())).collect();
     assert_eq!(created.len(), 20, "{said}");
     assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
     let db = fixture.open();
-    let there: SortedSet<String> = run(db.load()).unwrap().into_iter().map(|row| row.name).collect();
+    let there: BTreeSet<String> = run(db.load()).unwrap().into_iter().map(|row| row.name).collect();
     assert_eq!(there, created);
     db.close();
 }

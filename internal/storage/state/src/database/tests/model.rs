@@ -4,7 +4,6 @@
 use std::pin::Pin;
 
 use ottla_conformance::group_snapshot;
-use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 use ottla_storage::{
     Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, OffsetKey,
@@ -59,7 +58,7 @@ fn ask(store: &dyn GroupStore, ask: Ask) -> Answer {
 async fn plain(answer: Answer) -> Result<Option<Expired>, &'static str> {
     match answer.await {
         Ok(expired) => Ok(expired.map(|mut expired| {
-            expired.deleted.lean_sort();
+            expired.deleted.sort();
             expired
         })),
         Err(StateStoreError::Refused(_)) => Err("refused"),

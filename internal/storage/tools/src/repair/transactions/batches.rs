@@ -1,8 +1,7 @@
 //! Reads the transactional batches that a log has after its repair.
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome};
 use ottla_storage_files::segment::{MARKER_MAX, Part};
 use ottla_storage_local::formats::SegmentFiles;
@@ -21,7 +20,7 @@ use crate::repair::{
 pub(super) fn for_each(
     files: &SegmentFiles,
     log: &LogPlan,
-    markers: &SortedMap<Offset, RestoredMarker>,
+    markers: &BTreeMap<Offset, RestoredMarker>,
     mut each: impl FnMut(&BatchHeader, Option<Outcome>),
 ) -> Result<(), RepairError> {
     // Takes the first bytes of a batch, and returns its length.

@@ -2,9 +2,8 @@
 //!
 //! A marker can be lost only between a batch and the next batch or marker of the same producer, or the end of the log.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, Offset, Outcome, ProducerInstance};
 use ottla_storage_local::formats::SegmentFiles;
 
@@ -27,9 +26,9 @@ pub(super) fn restore(
     let recorded = RecordedTransactions::read(files, log)?;
     let taken = recorded.markers().collect();
     let mut search =
-        Search { log, recorded, committed, taken, markers: SortedMap::new(), unknown_outcomes: Vec::new() };
-    let mut open = SortedMap::new();
-    batches::for_each(files, log, &SortedMap::new(), |header, outcome| {
+        Search { log, recorded, committed, taken, markers: BTreeMap::new(), unknown_outcomes: Vec::new() };
+    let mut open = BTreeMap::new();
+    batches::for_each(files, log, &BTreeMap::new(), |header, outcome| {
         if let Some(last) = open.remove(&header.producer_id) {
             search.between(&last, Some(header), outcome);
         }
@@ -51,7 +50,7 @@ pub(super) fn find_commits(
     committed: &mut TransactionEpochs,
 ) -> Result<(), RepairError> {
     let mut open = HashMap::new();
-    batches::for_each(files, log, &SortedMap::new(), |header, outcome| {
+    batches::for_each(files, log, &BTreeMap::new(), |header, outcome| {
         if let Some(last) = open.remove(&header.producer_id)
             && outcome == Some(Outcome::Commit)
             && epochs_between(&last, header) == 1
@@ -71,7 +70,7 @@ struct Search<'a> {
     committed: &'a TransactionEpochs,
     /// The offsets that belong to a marker.
     taken: HashSet<Offset>,
-    markers: SortedMap<Offset, RestoredMarker>,
+    markers: BTreeMap<Offset, RestoredMarker>,
     unknown_outcomes: Vec<UnknownOutcome>,
 }
 

@@ -1,12 +1,11 @@
 //! Reads the transactions of a log from the checkpoint and the old `.txnindex` files.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io::{self, ErrorKind},
     ops::Range,
 };
 
-use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, ProducerId};
 use ottla_storage::Aborted;
 use ottla_storage_files::segment::{self, Part, TXN_ENTRY, TxnIndex};
@@ -30,7 +29,7 @@ pub(super) enum Recorded {
 /// The recorded transactions of a log.
 pub(super) struct RecordedTransactions {
     /// The first offsets of aborted transactions, by producer and marker.
-    aborted: SortedMap<(ProducerId, Offset), Offset>,
+    aborted: BTreeMap<(ProducerId, Offset), Offset>,
     /// The first offsets of the transactions that were open at `end`.
     open: HashMap<ProducerId, Offset>,
     /// The checkpoint accounts for the batches before this offset.
@@ -44,7 +43,7 @@ impl RecordedTransactions {
     /// of an open transaction and a lost offset.
     pub(super) fn read(files: &SegmentFiles, log: &LogPlan) -> Result<Self, RepairError> {
         let (saved, segments) = (&log.transactions.saved, log.segments());
-        let mut aborted = SortedMap::new();
+        let mut aborted = BTreeMap::new();
         for base in segments.keys().filter(|base| **base >= log.remote_end) {
             let is_damaged = log.transactions.damaged.contains(base);
             let read = for_each_entry(files, log.id, *base, |it| {

@@ -3,7 +3,8 @@
 //! Each gets a new id with a decision, so the next start writes its markers. A transaction is committed if any partition shows
 //! its commit, and aborted otherwise.
 
-use ottla_lean::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_records::{Outcome, ProducerId, TimestampMs};
 use ottla_storage::TransactionRow;
 use ottla_storage_local::formats::SegmentFiles;
@@ -22,14 +23,14 @@ pub(in crate::repair) fn end_without_id(
     logs: &[LogPlan],
     rows: &[TransactionRow],
     mut committed: TransactionEpochs,
-    last_markers: &SortedMap<ProducerId, WalBatch>,
+    last_markers: &BTreeMap<ProducerId, WalBatch>,
     now: TimestampMs,
 ) -> Result<Vec<TransactionRow>, RepairError> {
-    let with_id = SortedSet::from_iter(
+    let with_id = BTreeSet::from_iter(
         rows.iter().flat_map(|row| [row.producer.id, row.previous.unwrap_or(row.producer).id]),
     );
     // A start aborts the transactions of a producer's earlier epochs.
-    let mut latest = SortedMap::new();
+    let mut latest = BTreeMap::new();
     for log in logs {
         for open in rebuild(files, log)?.open.iter().filter(|it| !with_id.contains(&it.producer.id)) {
             let producer = latest.entry(open.producer.id).or_insert(open.producer);

@@ -395,7 +395,7 @@ mod tests {
 
         /// Adopts a copy of the newest folder: a child process of another test can inherit the lock of the original.
         fn restart(&self) -> Backlog {
-            let (_, from) = folder::folders(&self.0).unwrap().into_iter().last().unwrap();
+            let (_, from) = folder::folders(&self.0).unwrap().pop_last().unwrap();
             let to = self.0.join("copy");
             fs::create_dir(&to).unwrap();
             for file in fs::read_dir(&from).unwrap().flatten() {

@@ -1,6 +1,7 @@
 //! The directories of a spool. Each command writes to a folder of its own, and holds a lock on it.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, DirBuilder, File},
     io::{self, ErrorKind},
     os::unix::fs::{DirBuilderExt, FileExt, MetadataExt},
@@ -8,7 +9,6 @@ use std::{
 };
 
 use bytes::Buf;
-use ottla_lean::SortedMap;
 
 use super::frame::{NUMBER_MAX, checksum};
 
@@ -36,7 +36,7 @@ impl Folder {
     /// Creates a folder that sorts after all others. Only the user may read it, because logs can contain secrets.
     pub fn create(spool: &Path) -> io::Result<Self> {
         fs::create_dir_all(spool)?;
-        let mut number = folders(spool)?.into_iter().last().map_or(0, |(number, _)| number);
+        let mut number = folders(spool)?.pop_last().map_or(0, |(number, _)| number);
         for _ in 0..100 {
             number += 1;
             let path = spool.join(format!("{FOLDER_PREFIX}{number:010}"));
@@ -129,12 +129,12 @@ pub fn sync(folder: &Path, files: &[PathBuf]) -> io::Result<()> {
 }
 
 /// The folders of a spool, oldest first.
-pub fn folders(spool: &Path) -> io::Result<SortedMap<u64, PathBuf>> {
+pub fn folders(spool: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
     numbered(spool, FOLDER_PREFIX)
 }
 
 /// The files of a folder, by the number of their first line.
-pub fn files(folder: &Path) -> io::Result<SortedMap<u64, PathBuf>> {
+pub fn files(folder: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
     numbered(folder, FILE_PREFIX)
 }
 
@@ -154,8 +154,8 @@ fn open_progress(folder: &Path) -> io::Result<File> {
     File::options().read(true).write(true).create(true).truncate(false).open(folder.join(PROGRESS))
 }
 
-fn numbered(directory: &Path, prefix: &str) -> io::Result<SortedMap<u64, PathBuf>> {
-    let mut found = SortedMap::new();
+fn numbered(directory: &Path, prefix: &str) -> io::Result<BTreeMap<u64, PathBuf>> {
+    let mut found = BTreeMap::new();
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(found),
         entries => entries?,

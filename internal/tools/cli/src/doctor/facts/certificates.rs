@@ -1,9 +1,8 @@
 //! Reads when the certificate at each address expires. It needs no trust, so it also works after the expiry.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use ottla_lean::SortedMap;
 use ottla_outbound::{Expiry, UnixTime, presented_certificates};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -12,7 +11,7 @@ use super::network::{Contact, Network, VISITS_MAX};
 /// The certificates of the bootstrap and advertised addresses.
 pub struct Certificates {
     /// The earliest expiry in the chain of each address, with the subject of that certificate. Empty without TLS.
-    pub presented: SortedMap<String, (Expiry, String)>,
+    pub presented: BTreeMap<String, (Expiry, String)>,
     /// The time, in seconds since 1970.
     pub now: i64,
 }

@@ -8,7 +8,7 @@ pub mod probe;
 pub mod queues;
 pub mod watch;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use ottla_cli_base::open_transactions::{self, OpenTransaction};
 use ottla_client::{
@@ -18,7 +18,6 @@ use ottla_client::{
         LogDirDescription, QuorumDescription, TopicDescription,
     },
 };
-use ottla_lean::{LeanSort, SortedSet};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -120,7 +119,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
 
     // A large cluster needs time, but the client would spend all of it on a dead broker, or on one whose address leads to another.
     let is_all_reached =
-        SortedSet::from_iter(reached.iter().map(|it| &it.address)).len() == description.brokers.len();
+        BTreeSet::from_iter(reached.iter().map(|it| &it.address)).len() == description.brokers.len();
     let (call, connect) =
         if is_all_reached { (context.timeout(), patience) } else { (patience, patience / 4) };
     let (call, connect) = (milliseconds(call), milliseconds(connect));
@@ -221,7 +220,7 @@ impl<T> Partial<T> {
 impl<T: DeserializeOwned> Partial<(i32, T)> {
     /// Sends one of Ottla's own calls to each broker. `noun` names the answer in messages.
     async fn of_brokers(admin: &Admin, mut ids: Vec<i32>, call: &str, noun: &str) -> Self {
-        ids.lean_sort();
+        ids.sort();
         let (mut all, call) = (Self::unknown(Vec::new()), serde_json::Value::from(call));
         let answers =
             futures_util::future::join_all(ids.iter().map(|id| operator::call(admin, *id, &call))).await;
@@ -290,7 +289,7 @@ async fn hides_topics(
     disks: &[(i32, Vec<LogDirDescription>)],
 ) -> bool {
     let replicas = disks.iter().flat_map(|(_, dirs)| dirs).flat_map(|it| &it.replicas);
-    let mut others = SortedSet::from_iter(replicas.map(|it| &*it.topic).filter(|it| !it.starts_with("__")));
+    let mut others = BTreeSet::from_iter(replicas.map(|it| &*it.topic).filter(|it| !it.starts_with("__")));
     for topic in known {
         others.remove(&*topic.name);
     }

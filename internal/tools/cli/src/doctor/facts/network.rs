@@ -1,6 +1,10 @@
 //! Tries each bootstrap address and each advertised address on its own, and each IP address behind them.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use ottla_client::{
@@ -8,7 +12,6 @@ use ottla_client::{
     admin::{BrokerDescription, ClusterDescription},
     link::look_up,
 };
-use ottla_lean::{SortedMap, SortedSet};
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{TIMEOUT, milliseconds};
@@ -22,7 +25,7 @@ pub struct Network {
     /// The bootstrap addresses, each once.
     pub seeds: Vec<String>,
     /// The outcome of each bootstrap address, and of each address in [`Network::cluster`].
-    pub visits: SortedMap<String, Visit>,
+    pub visits: BTreeMap<String, Visit>,
     /// The user's `security.protocol`, in capitals.
     pub protocol: String,
 }
@@ -50,7 +53,7 @@ impl Network {
         let mut network = Self { visits: visitor.all(&seeds).await?, seeds, protocol };
         visitor.single_broker = network.single_broker();
         let advertised = network.cluster().into_iter().flat_map(|it| &it.brokers).map(|it| &it.address);
-        let new: SortedSet<_> = advertised.filter(|it| !network.visits.contains_key(*it)).collect();
+        let new: BTreeSet<_> = advertised.filter(|it| !network.visits.contains_key(*it)).collect();
         let visits = visitor.all(new).await?;
         network.visits.extend(visits);
         Ok(network)
@@ -105,13 +108,13 @@ struct Visitor<'a> {
 }
 
 impl Visitor<'_> {
-    async fn all(&self, addresses: impl IntoIterator<Item = &String>) -> Result<SortedMap<String, Visit>> {
+    async fn all(&self, addresses: impl IntoIterator<Item = &String>) -> Result<BTreeMap<String, Visit>> {
         let visits = stream::iter(addresses).map(|it| async move { Ok((it.clone(), self.visit(it).await?)) });
         visits.buffer_unordered(VISITS_MAX).try_collect().await
     }
 
     async fn visit(&self, address: &str) -> Result<Visit> {
-        let ips: SortedSet<_> = match timeout(self.patience, look_up(address)).await {
+        let ips: BTreeSet<_> = match timeout(self.patience, look_up(address)).await {
             Ok(Ok(ips)) => ips.into_iter().collect(),
             Ok(Err(error)) => return Ok(Err(error.to_string())),
             Err(_) => return Ok(Err("the name server did not answer in time".into())),

@@ -1,12 +1,13 @@
 //! Finds the topics to which brokers append records themselves: dead letters of share groups, and scheduled records.
 //! It also asks the brokers of Ottla 0.3 about the limits of their queues.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigDescription, ConfigResource},
 };
-use ottla_lean::SortedMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -69,7 +70,7 @@ pub async fn routes(admin: &Admin, groups: &[Group], schedules: Vec<(String, Str
     // The list of topics cannot tell a missing topic from one that this user may not see.
     let targets = admin.describe_configs(all.iter().map(|(.., target)| ConfigResource::topic(target))).await;
     let targets = targets.map_err(|error| routes.gaps.push(error.to_string())).unwrap_or_default();
-    let targets = SortedMap::from_iter(targets);
+    let targets = BTreeMap::from_iter(targets);
     for (source, has_dead_letters, target) in all {
         let settings = match targets.get(&ConfigResource::topic(&target)) {
             Some(Ok(settings)) => Some(settings.clone()),

@@ -5,11 +5,11 @@
 
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
 use ottla_client::{Admin, admin::GroupDescription};
-use ottla_lean::SortedMap;
 use tokio::time::sleep;
 
 use super::{Partial, group_ids};
@@ -28,7 +28,7 @@ pub struct Watch {
     /// How often the groups were described.
     pub samples: usize,
     /// Every group that was seen.
-    pub groups: SortedMap<String, History>,
+    pub groups: BTreeMap<String, History>,
     /// The reasons from the last sample that was incomplete.
     pub gaps: Vec<String>,
 }

@@ -1,8 +1,9 @@
 //! Faults of versions, the controller and disks.
 
+use std::collections::BTreeMap;
+
 use ottla_client::ErrorKind;
 use ottla_health::disk::{DISK_ALMOST_FULL, judge};
-use ottla_lean::SortedMap;
 
 use super::{Commands, numbered, shared_storage};
 use crate::doctor::{
@@ -61,7 +62,7 @@ pub fn versions(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     let known = &cluster.versions.known;
     let mut check = Check::new("versions", format!("checked {}", counted(known.len(), "broker")));
     check.skip(&cluster.versions.gaps);
-    let mut alike: SortedMap<SortedMap<i16, i16>, _> = SortedMap::new();
+    let mut alike: BTreeMap<BTreeMap<i16, i16>, _> = BTreeMap::new();
     for (id, apis) in known {
         let newest = apis.iter().map(|it| (it.key, *it.versions.end())).collect();
         alike.entry(newest).or_insert((apis, Vec::new())).1.push(*id);

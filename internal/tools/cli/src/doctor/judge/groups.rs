@@ -1,13 +1,12 @@
 //! Faults of groups: lag, offsets outside the log, and rebalances.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use ottla_health::{
     consumers::{EARLIER_LOSSES, GROUP_STOPPED, LAG_EXPLAINED},
     lag::{Look, Verdict, judge},
     queues::QUEUE_STALLED,
 };
-use ottla_lean::{LeanSort, SortedMap};
 
 use super::{Commands, numbered};
 use crate::{
@@ -73,7 +72,7 @@ const REBALANCE_STUCK: Fault = Fault {
 /// Checks the committed offsets of all groups. The worst lag comes first.
 pub fn lag(cluster: &Cluster, lag_max: Option<i64>, ottla: Commands<'_>) -> Check {
     let mut groups: Vec<_> = cluster.groups.known.iter().map(|it| (it.lag(), it)).collect();
-    groups.lean_sort_by_key(|(lag, _)| Reverse(*lag));
+    groups.sort_by_key(|(lag, _)| Reverse(*lag));
     let is_complete = cluster.groups.gaps.is_empty() && groups.iter().all(|(_, it)| is_lag_complete(it));
     let largest = match groups.first() {
         Some((lag, _)) if is_complete => format!(", the largest lag is {lag}"),
@@ -179,7 +178,7 @@ pub fn outside_the_log(
     ottla: Commands<'_>,
     is_wrong: &dyn Fn(i64, (i64, i64)) -> bool,
 ) {
-    let mut found: SortedMap<_, Vec<i32>> = SortedMap::new();
+    let mut found: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for ((topic, partition), progress) in &group.progress {
         if let Some((committed, (start, end))) = progress.committed.zip(progress.bounds)
             && is_wrong(committed, (start, end))

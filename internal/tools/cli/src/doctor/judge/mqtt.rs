@@ -1,6 +1,6 @@
 //! Faults of MQTT in a cluster.
 
-use ottla_lean::SortedMap;
+use std::collections::BTreeMap;
 
 use super::{Commands, numbered};
 use crate::doctor::{
@@ -25,7 +25,7 @@ pub fn routes(cluster: &Cluster, ottla: Commands<'_>) -> Option<Check> {
     }
     let mut check = Check::new("mqtt", format!("checked the routes of {}", counted(known.len(), "broker")));
     check.skip(gaps);
-    let mut alike = SortedMap::<&str, Vec<i32>>::new();
+    let mut alike = BTreeMap::<&str, Vec<i32>>::new();
     for (id, routes) in known {
         alike.entry(routes).or_default().push(*id);
     }

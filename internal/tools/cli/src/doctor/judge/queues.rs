@@ -9,7 +9,6 @@ use ottla_health::{
         SCHEDULE_BLOCKED, Target, obstacle, remedy,
     },
 };
-use ottla_lean::LeanSort;
 
 use super::{
     Commands,
@@ -58,7 +57,7 @@ pub fn all(cluster: &Cluster, lag_max: Option<i64>, ottla: Commands<'_>) -> Opti
     let mut check = Check::new("queues", format!("checked {}", checked.join(" and ")));
     check.skip(&gaps);
     let mut groups: Vec<_> = groups.known.iter().map(|it| (it.lag(), it)).collect();
-    groups.lean_sort_by_key(|(lag, _)| Reverse(*lag));
+    groups.sort_by_key(|(lag, _)| Reverse(*lag));
     for (_, group @ Group { id, progress, .. }) in groups {
         // A share group continues at the start of the log by itself.
         outside_the_log(&mut check, group, ottla, &|start, (_, end)| start > end);

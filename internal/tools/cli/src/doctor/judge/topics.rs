@@ -1,9 +1,8 @@
 //! Faults of leaders and replicas, and the outcome of the probe.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use ottla_client::admin::{ConfigResource, PartitionDescription, TopicDescription};
-use ottla_lean::SortedSet;
 
 use super::{Commands, numbered, shared_storage};
 use crate::doctor::{
@@ -121,7 +120,7 @@ pub fn replicas(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     // A broker that is down appears only in the lists of replicas.
     let holders = topics.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.replicas);
     let size =
-        holders.chain(cluster.description.brokers.iter().map(|it| &it.id)).collect::<SortedSet<_>>().len();
+        holders.chain(cluster.description.brokers.iter().map(|it| &it.id)).collect::<BTreeSet<_>>().len();
     let minimums: HashMap<_, _> = cluster.in_sync_min.known.iter().map(|(name, it)| (name, *it)).collect();
     for topic in topics {
         let minimum = minimums.get(&topic.name).copied().unwrap_or(1);
@@ -225,5 +224,5 @@ fn select(
 }
 
 fn brokers<'a>(ids: impl Iterator<Item = &'a i32>) -> String {
-    numbered("broker", &Vec::from_iter(ids.copied().collect::<SortedSet<_>>()))
+    numbered("broker", &Vec::from_iter(ids.copied().collect::<BTreeSet<_>>()))
 }

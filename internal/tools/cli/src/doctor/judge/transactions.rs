@@ -1,10 +1,9 @@
 //! Faults of producers: transactions that hold back readers.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use ottla_cli_base::open_transactions::Owner;
 use ottla_health::transaction::{TRANSACTION_HANGING, TRANSACTION_LONG, excessive_age};
-use ottla_lean::SortedSet;
 
 use super::Commands;
 use crate::doctor::{
@@ -15,7 +14,7 @@ use crate::doctor::{
 /// Checks the open transactions.
 pub fn open(cluster: &Cluster, age_max: Duration, ottla: Commands<'_>) -> Check {
     let open = &cluster.transactions.known;
-    let mut producers: SortedSet<_> = open.iter().map(|it| it.producer.id).collect();
+    let mut producers: BTreeSet<_> = open.iter().map(|it| it.producer.id).collect();
     let mut check = Check::new("producers", counted(producers.len(), "open transaction"));
     check.skip(&cluster.transactions.gaps);
     if open.iter().any(|it| matches!(it.owner, Owner::Hidden | Owner::Unknown)) {

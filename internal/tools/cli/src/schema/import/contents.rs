@@ -1,9 +1,11 @@
 //! Everything that the source of an import has.
 
-use std::ops::RangeInclusive;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use ottla_cli_base::registry::{Reference, Version};
-use ottla_lean::{SortedMap, SortedSet};
 use serde_json::{Map, Value};
 
 use crate::schema::settings::{IMPORT, READWRITE};
@@ -14,12 +16,12 @@ pub type SubjectVersion = (String, i32);
 /// The empty subject stands for the whole registry.
 #[derive(Default)]
 pub struct Contents {
-    pub versions: SortedMap<SubjectVersion, Version>,
-    pub configs: SortedMap<String, Value>,
-    pub modes: SortedMap<String, String>,
+    pub versions: BTreeMap<SubjectVersion, Version>,
+    pub configs: BTreeMap<String, Value>,
+    pub modes: BTreeMap<String, String>,
     /// It includes the ids of permanently deleted schemas, if the source tells them.
     pub highest_id: i32,
-    pub in_other_contexts: SortedSet<String>,
+    pub in_other_contexts: BTreeSet<String>,
 }
 
 impl Contents {
@@ -58,7 +60,7 @@ impl Contents {
         self.configs.retain(|subject, _| !is_in_other_context(subject));
         self.modes.retain(|subject, _| !is_in_other_context(subject));
         let live = self.versions.iter().filter(|(_, it)| !it.is_deleted);
-        let latest = SortedMap::from_iter(live.map(|(subject_version, _)| subject_version.clone()));
+        let latest = BTreeMap::from_iter(live.map(|(subject_version, _)| subject_version.clone()));
         for reference in self.versions.values_mut().flat_map(|it| &mut it.schema.references) {
             if let (Reference::LATEST, Some(number)) = (reference.version, latest.get(&reference.subject)) {
                 reference.version = *number;
@@ -67,7 +69,7 @@ impl Contents {
         self
     }
 
-    pub fn subjects(&self) -> SortedSet<&str> {
+    pub fn subjects(&self) -> BTreeSet<&str> {
         self.versions.keys().map(|it| &*it.0).collect()
     }
 

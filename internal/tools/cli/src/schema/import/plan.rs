@@ -1,7 +1,8 @@
 //! Compares the source with the broker's registry. It changes nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_cli_base::registry::{BrokerRegistry, Refusal, SCHEMA_BYTES_MAX, Schema, Version, path_segment};
-use ottla_lean::{SortedMap, SortedSet};
 use serde_json::{Value, json};
 
 use super::contents::{Contents, SubjectVersion};
@@ -12,13 +13,13 @@ pub struct Plan<'a> {
     /// The versions to write, each after its references.
     pub changes: Vec<&'a Version>,
     /// The schema to send for an id, if it has several spellings.
-    pub schemas: SortedMap<i32, Schema>,
+    pub schemas: BTreeMap<i32, Schema>,
     /// How many of the changes only delete or restore a version.
     pub updated: usize,
     /// How many versions the source lacks.
     pub only_here: usize,
     /// The present modes of the registry and of the subjects that the import changes.
-    pub modes: SortedMap<String, String>,
+    pub modes: BTreeMap<String, String>,
     pub conflicts: Vec<String>,
 }
 
@@ -26,11 +27,11 @@ impl<'a> Plan<'a> {
     pub fn new(source: &'a Contents, registry: &BrokerRegistry) -> Result<Self> {
         let present: Vec<Version> = registry.list("/schemas?deleted=true")?;
         let by_subject_version =
-            SortedMap::from_iter(present.iter().map(|it| ((it.subject.clone(), it.number), it)));
-        let by_id = SortedMap::from_iter(present.iter().map(|it| (it.id, it)));
+            BTreeMap::from_iter(present.iter().map(|it| ((it.subject.clone(), it.number), it)));
+        let by_id = BTreeMap::from_iter(present.iter().map(|it| (it.id, it)));
         let only_here = by_subject_version.keys().filter(|it| !source.versions.contains_key(it)).count();
-        let (mut plan, mut firsts) = (Self { only_here, ..Self::default() }, SortedMap::new());
-        let mut available = SortedSet::from_iter(by_subject_version.keys().cloned());
+        let (mut plan, mut firsts) = (Self { only_here, ..Self::default() }, BTreeMap::new());
+        let mut available = BTreeSet::from_iter(by_subject_version.keys().cloned());
         for version in in_order(source) {
             let (subject_version, id) = ((version.subject.clone(), version.number), version.id);
             let (first, here) =
@@ -68,7 +69,7 @@ impl<'a> Plan<'a> {
         // These requests also find an invalid name and a missing permission.
         let changed =
             plan.changes.iter().map(|it| &it.subject).chain(source.configs.keys()).chain(source.modes.keys());
-        for subject in SortedSet::from_iter(changed.map(String::as_str).chain([""])) {
+        for subject in BTreeSet::from_iter(changed.map(String::as_str).chain([""])) {
             let mode = settings::own_mode(registry, subject)
                 .map_err(|it| it.within(&format!("subject {subject}")))?;
             plan.modes.extend(mode.map(|it| (subject.into(), it)));
@@ -78,7 +79,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Why the registry would refuse a version.
-fn fault(version: &Version, available: &SortedSet<SubjectVersion>) -> Option<String> {
+fn fault(version: &Version, available: &BTreeSet<SubjectVersion>) -> Option<String> {
     if version.id < 1 || version.number < 1 || version.subject.is_empty() {
         return Some("needs a subject, and an id and a version from 1".into());
     } else if !(1..=SCHEMA_BYTES_MAX).contains(&version.schema.text.len()) {
@@ -94,7 +95,7 @@ fn references(version: &Version) -> impl Iterator<Item = SubjectVersion> {
 
 /// Each version follows its references. The order of ids is not enough, because the source may have imported them too.
 fn in_order(source: &Contents) -> Vec<&Version> {
-    let (mut ordered, mut seen) = (Vec::new(), SortedSet::new());
+    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
     let mut stack = Vec::from_iter(source.versions.values().rev().map(|it| (it, false)));
     while let Some((version, is_ready)) = stack.pop() {
         if is_ready {

@@ -3,13 +3,13 @@
 //! It asks for each version, because `/schemas` may be cut without notice, and does not always mark deleted versions.
 
 use std::{
+    collections::BTreeSet,
     panic::resume_unwind,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     thread,
 };
 
 use ottla_cli_base::registry::{self, Http, Version, path_segment, version_path};
-use ottla_lean::SortedSet;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -36,13 +36,13 @@ struct Subject<'a> {
 
 pub fn read(url: &str, context: &Context) -> Result<Contents> {
     let http = &Http::for_import(url, registry::options(context)).map_err(Failure::usage)?;
-    let mut names: SortedSet<String> = list(http, "/subjects?deleted=true", 0)?;
+    let mut names: BTreeSet<String> = list(http, "/subjects?deleted=true", 0)?;
     let contexts: Option<Vec<String>> = http.get_if_supported("/contexts").map_err(Failure::other)?;
     for context in contexts.iter().flatten().filter(|it| *it != ".") {
         let prefix = path_segment(&format!(":{context}:"));
         names.extend(list::<String>(http, &format!("/subjects?deleted=true&subjectPrefix={prefix}"), 0)?);
     }
-    let (in_other_contexts, names): (_, SortedSet<_>) =
+    let (in_other_contexts, names): (_, BTreeSet<_>) =
         names.into_iter().partition(|it| is_in_other_context(it));
     let mut contents = Contents { in_other_contexts, ..Contents::default() };
     let subjects = read_all(http, &Vec::from_iter(names.iter().map(|it| unqualified(it))))?;
@@ -98,8 +98,8 @@ fn read_all<'a>(http: &Http, names: &[&'a str]) -> Result<Vec<Subject<'a>>> {
 fn versions(http: &Http, name: &str) -> Result<Vec<Version>> {
     let path = format!("/subjects/{}/versions?deleted=", path_segment(name));
     // In this order, a version that is registered meanwhile does not count as deleted.
-    let all: SortedSet<i32> = list(http, &format!("{path}true"), UNCUT_VERSIONS)?;
-    let live: SortedSet<i32> = list(http, &format!("{path}false"), UNCUT_VERSIONS)?;
+    let all: BTreeSet<i32> = list(http, &format!("{path}true"), UNCUT_VERSIONS)?;
+    let live: BTreeSet<i32> = list(http, &format!("{path}false"), UNCUT_VERSIONS)?;
     let read = |number: &i32| {
         let found =
             http.get::<Version>(&(version_path(name, number) + "?deleted=true")).map_err(Failure::other)?;
@@ -120,8 +120,8 @@ fn with_settings<'a>(http: &Http, name: &'a str, versions: Vec<Version>) -> Resu
 }
 
 /// Reads pages until one has nothing new, or fewer than `uncut` items. A registry may shorten pages, or ignore the parameters.
-fn list<T: DeserializeOwned + Ord>(http: &Http, target: &str, uncut: usize) -> Result<SortedSet<T>> {
-    let mut all = SortedSet::new();
+fn list<T: DeserializeOwned + Ord>(http: &Http, target: &str, uncut: usize) -> Result<BTreeSet<T>> {
+    let mut all = BTreeSet::new();
     loop {
         let before = all.len();
         let page = http.get::<Vec<T>>(&format!("{target}&offset={before}&limit={PAGE_ITEMS}"));

@@ -5,6 +5,7 @@
 //! cut of the base comes later, and has the new log start.
 
 use std::{
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     io::{self, ErrorKind},
     path::Path,
@@ -12,7 +13,6 @@ use std::{
 };
 
 use bytes::BytesMut;
-use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{DiskFile, Log};
 use ottla_storage_files::{
@@ -34,7 +34,7 @@ pub struct Snapshot {
     /// Compacted logs come first, because their pins cost space. Sealed files come last, because sorting may remove them.
     pub groups: Vec<FileGroup>,
     /// For each log that is not deleted, the offset after the records in its files.
-    pub ends: SortedMap<LogId, Offset>,
+    pub ends: BTreeMap<LogId, Offset>,
     pub coverage: Coverage,
     checkpoint: (Arc<dyn DiskFile>, u64),
 }
@@ -54,7 +54,7 @@ pub struct FileGroup {
 }
 
 /// For each log with unsorted records, the first offset that needs a sealed file.
-pub(super) type UnsortedStarts = Arc<SortedMap<LogId, Offset>>;
+pub(super) type UnsortedStarts = Arc<BTreeMap<LogId, Offset>>;
 
 enum Members {
     Log {
@@ -100,7 +100,7 @@ impl Snapshot {
         removals: &Arc<Removals>,
     ) -> Option<Self> {
         let mut coverage = Coverage { layout: layout(logs, readers), closed: Vec::new() };
-        let (mut groups, mut ends, mut starts) = (Vec::new(), SortedMap::new(), SortedMap::new());
+        let (mut groups, mut ends, mut starts) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for (id, saved) in written.current().logs.iter() {
             // A log that the start has not recovered keeps its copy as it is.
             let log = logs.lock().get(id).cloned();
@@ -110,7 +110,7 @@ impl Snapshot {
                 groups.extend(log.map(|log| FileGroup::of_log(log, saved, readers, &mut coverage)));
             }
         }
-        groups.lean_sort_by_key(|group| (!group.pins.0.first().is_some_and(|it| it.has_gaps()), group.log()));
+        groups.sort_by_key(|group| (!group.pins.0.first().is_some_and(|it| it.has_gaps()), group.log()));
         let sealed = written.current().sealed.clone();
         let pins = (Vec::new(), (!sealed.is_empty()).then(|| removals.pin_sealed()));
         let members = Members::Sealed(sealed, Arc::new(starts));
