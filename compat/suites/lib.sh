@@ -92,8 +92,10 @@ quiet_log4j() {  # FILE: a configuration that shows errors only
     appender.c.target=SYSTEM_ERR appender.c.layout.type=PatternLayout > "$1"
 }
 
+# Without the two long options, Java warns about the compression libraries in the output.
 tool() {  # CLASS ARGUMENT…: one of Kafka's programs, with errors and output as one; EXEC=exec puts it in the shell's place
   ${EXEC:-} timeout "${LIMIT:-90}" java -Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$libs/*" \
+    --enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow \
     -Dlog4j2.configurationFile="$dir/log4j2.properties" "$@" 2>&1
 }
 
